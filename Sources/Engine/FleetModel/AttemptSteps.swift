@@ -29,6 +29,8 @@ package final class AttemptSteps: Sendable {
         var root: Int?
         /// The steps whose bodies have thrown, until the handler goes on and the ledger records that.
         var thrown: [ExactText: (task: Int, error: CaughtError)] = [:]
+        /// What the steps have thrown in this attempt, oldest first. Only the last error of each step is kept.
+        var failures: [(step: ExactText, failure: JobFailure)] = []
         /// The steps that have thrown their recorded error in this attempt. The next use of such a name runs its body.
         var rethrown: Set<ExactText> = []
         /// The waits that have failed or timed out. Their errors are in `thrown` too, but their names stay used.
@@ -137,8 +139,16 @@ package final class AttemptSteps: Sendable {
         }
         for waiter in waiters.values { waiter.release.finish() }
         let unfinished = isFinished ? nil : started.map { StepError.indeterminate(step: $0.name, reason: $0.reason) }
-        return outcome.after(
+        return namingStep(of: outcome).after(
             interruption, timeout: timeout, suspension: suspension, unfinished: unfinished, undoReason: undoReason)
+    }
+
+    /// If the handler has ended with an error that a step threw, adds the name of that step. An error is a value and has no identity,
+    /// so we take the last step that has thrown an equal one.
+    private func namingStep(of outcome: Outcome) -> Outcome {
+        guard case .failed(let failure) = outcome, failure.step == nil else { return outcome }
+        let step = state.withLock { $0.failures.last { $0.failure == failure }?.step }
+        return .failed(failure.from(step: step?.text))
     }
 
     /// Returns an error when the attempt is closed, or when the task is cancelled. In that case the attempt goes on without this wait.
@@ -295,9 +305,12 @@ package final class AttemptSteps: Sendable {
             try Task.checkCancellation()
             return try await work()
         } catch {
+            let (step, failure) = (ExactText(name), JobFailure(error))
             state.withLock { state in
-                state.names.remove(ExactText(name))
-                state.started[ExactText(name)]?.reason = JobFailure(error).description
+                state.names.remove(step)
+                state.started[step]?.reason = failure.description
+                state.failures.removeAll { $0.step == step }
+                state.failures.append((step, failure))
             }
             throw error
         }

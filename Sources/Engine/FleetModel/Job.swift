@@ -160,6 +160,7 @@ extension JobFailure {
             json.member("message", message)
             json.member("attempt", attempt)
             json.member("worker", worker)
+            if let step { json.member("step", step) }
         }.text
     }
 }

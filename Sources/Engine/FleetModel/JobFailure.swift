@@ -36,6 +36,8 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
     public let message: String
     /// If this is set, nothing has failed: the job waits for a limit.
     package private(set) var limitWait: LimitWait?
+    /// The step that the error has come from, if any.
+    package private(set) var step: String?
 
     /// The longest message, in Unicode code points. Longer ones are cut.
     package static let messageCharactersMax = 2_000
@@ -53,6 +55,18 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
     package init(_ wait: LimitWait, code: String, message: String) {
         self.init(.throttled(retryAfter: wait.pause), code: code, message: message)
         if LimitBound.isName(wait.name) { limitWait = wait }
+    }
+
+    /// The same failure, as the error of this step. A name that no step can have is repaired like a code.
+    package func from(step: String?) -> JobFailure {
+        var failure = self
+        failure.step = step?.repaired(lengthMax: Self.codeCharactersMax)
+        return failure
+    }
+
+    /// Two failures are equal whichever step they have come from.
+    public static func == (one: JobFailure, other: JobFailure) -> Bool {
+        (one.kind, one.code, one.message, one.limitWait) == (other.kind, other.code, other.message, other.limitWait)
     }
 
     /// What went wrong, for people.

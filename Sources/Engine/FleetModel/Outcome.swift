@@ -75,7 +75,8 @@ public enum Settlement: Sendable, Equatable {
                 JobFailure(
                     failure.kind, code: failure.code,
                     message: "\(failure.message); not retried, because the job would be older than \(ageMax) by then "
-                        + "(the maximum age of its type)"))
+                        + "(the maximum age of its type)"
+                ).from(step: failure.step))
         }
         func bounded(_ pause: Duration) -> Duration {
             min(max(pause, age / Self.ageDivisor, Self.pauseMin), Self.pauseMax)

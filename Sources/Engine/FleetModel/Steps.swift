@@ -101,7 +101,16 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
             case .indeterminate: (.unsafe, "step.indeterminate")
             case .invalid: (.permanent, "step.invalid")
             }
-        return JobFailure(kind, code: code, message: description)
+        return JobFailure(kind, code: code, message: description).from(step: step)
+    }
+
+    /// The step whose outcome this error reports. Nil if the handler has broken a rule.
+    private var step: String? {
+        switch self {
+        case .timedOut(let step), .callFailed(let step, _, _, _), .failed(let step, _, _), .undecodable(let step, _):
+            step
+        case .repeated, .indeterminate, .invalid: nil
+        }
     }
 }
 

@@ -192,7 +192,8 @@ extension DocumentFields {
         guard named == "throttled" || json("retry_after_ms") == nil else {
             throw InvalidJobDocument("'retry_after_ms' needs the kind 'throttled'; or give the type a 'backoff'")
         }
-        return try JobFailure(kind, code: note("code") ?? "", message: required("message", note))
+        return try JobFailure(kind, code: note("code") ?? "", message: required("message", note)).from(
+            step: note("step"))
     }
 
     /// A time of day, as `HH:MM`.

@@ -142,6 +142,7 @@ extension APISchema {
                 "`transient` (the default) is retried. `throttled` is retried and uses no attempt. `permanent` is discarded. `unsafe` waits for an operator."
             ), "limit": .usedLimit, "units": .units,
             "retry_after_ms": .integer("For `throttled`.", in: PullLimit.milliseconds), "enqueued_on": .enqueuedOn,
+            "step": .string("The name of the step or wait, if this is its error."),
         ]
     ).acceptingNull
     static let snoozedJob = APISchema.claimed.adding(optional: [

@@ -116,17 +116,8 @@ package struct RetryAdvice: Sendable {
             let record = try await store.job(job.key, subsystem: job.subsystem, for: .trusted).first
         else { return nil }
         let errors: [RawJSON] = try RawJSON(record.errors).elements ?? []
-        let failure = errors.last?["message"]?.string ?? ""
-        // Only the texts name the step: the note of gaia.resolve, and the failure from a Swift or Python worker.
-        let start = "the step '"
-        for error in errors where error["kind"]?.string == "resolved" {
-            guard let note = error["message"]?.string, note.hasPrefix(start),
-                let end = note.ranges(of: "' was resolved by an operator").first?.lowerBound
-            else { continue }
-            let step = String(note[..<end].dropFirst(start.count))
-            if failure.contains("\(start)\(step)' ") { return step }
-        }
-        return nil
+        guard let step = errors.last?["step"]?.string else { return nil }
+        return errors.contains { $0["kind"]?.string == "resolved" && $0["step"]?.string == step } ? step : nil
     }
 
     private func busyJob(ofRun name: String) async throws -> String? {

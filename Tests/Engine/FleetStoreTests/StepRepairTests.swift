@@ -63,6 +63,22 @@ struct StepRepairTests {
         }
     }
 
+    @Test("A handler has thrown a caught error again only if its failure names the step, whatever its message says")
+    func thrownAgain() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            func objection(_ key: String, after failure: JobFailure) async throws -> String? {
+                let caught = StepWrite.fail(error: #"{"kind": "permanent", "code": "error", "message": "no"}"#)
+                try await ledger.store.playAttempt(
+                    key, ["ship": caught, "refund": .result("1")], then: .discard(failure))
+                return try #require(try await ledger.store.stoppedJob(Ledger.identity(key))).objection
+            }
+            let unrelated = JobFailure(.permanent, code: "error", message: "the mail server does not answer")
+            #expect(try await objection("unrelated", after: unrelated) == nil)
+            let reworded = JobFailure(.permanent, code: "error", message: "refused").from(step: "ship")
+            #expect(try await objection("again", after: reworded) == "handled")
+        }
+    }
+
     @Test("An earlier request to cancel a job still holds after its step is resolved")
     func cancelled() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in

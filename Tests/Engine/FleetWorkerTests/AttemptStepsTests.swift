@@ -10,6 +10,8 @@ struct AttemptStepsTests {
     private final class Script: StepLedger {
         let log = ObservedValue<[String]>([])
         let documents = Mutex<[String]>([])
+        /// The step that the last failure has named.
+        let failedStep = Mutex<String?>(nil)
         private let finished: [String: (kind: StepKind, answer: StepAnswer)]
         private let answers: [String: StepAnswer]
 
@@ -56,7 +58,9 @@ struct AttemptStepsTests {
             do { outcome = Outcome(output: try await job(context), bytesMax: 100) } catch {
                 outcome = Outcome(error: error, of: job)
             }
-            return switch steps.end(outcome, after: interruption, timeout: .seconds(1), undoReason: undoReason) {
+            let end = steps.end(outcome, after: interruption, timeout: .seconds(1), undoReason: undoReason)
+            if case .failed(let failure) = end { failedStep.withLock { $0 = failure.step } }
+            return switch end {
             case .succeeded(let output): output
             case .failed(let failure): "\(failure.kind.name) \(failure.code)"
             case .snoozed: "snoozed"
@@ -229,6 +233,27 @@ struct AttemptStepsTests {
         }
         #expect(outcome == "transient Broken")
         #expect(script.log.value == ["start charge", "body", "cancelled", "record charge"])
+    }
+
+    @Test("A failure names its step only if the handler ends with the error of that step")
+    func stepOfFailure() async throws {
+        func step(thrownBy script: Script, _ end: @escaping @Sendable (any Error) -> any Error) async throws -> String?
+        {
+            _ = try await script.run { context in
+                do {
+                    return try await context.step("ship") { () -> Int in throw Broken() }
+                } catch {
+                    _ = try await context.step("refund") { 1 }
+                    throw end(error)
+                }
+            }
+            return script.failedStep.withLock { $0 }
+        }
+        let recorded = StepAnswer.failed(error: #"{"kind": "permanent", "code": "declined", "message": "m"}"#)
+        #expect(try await step(thrownBy: Script()) { $0 } == "ship")
+        #expect(try await step(thrownBy: Script(finished: ["ship": (.step, recorded)])) { $0 } == "ship")
+        #expect(
+            try await step(thrownBy: Script()) { JobFailure(.permanent, code: "Broken", message: "not \($0)") } == nil)
     }
 
     @Test("An error is recorded when the handler goes on, and later attempts get it without the body")

@@ -93,8 +93,7 @@ struct AlarmPageTests {
     func stepResult() async throws {
         try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in
             let store = web.fleet.store
-            let failure = JobFailure(
-                .permanent, code: "step.undecodable", message: "the step 'send' has a result of another type")
+            let failure = StepError.undecodable(step: "send", reason: "it has another type").failure
             try await store.playAttempt("k", ["send": .start()], then: .unsure)
             try await Visitor.use(web.url) { visitor in
                 try await visitor.open("/", showing: "in the step send")

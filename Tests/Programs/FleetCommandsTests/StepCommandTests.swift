@@ -22,14 +22,14 @@ struct StepCommandTests {
     @Test(
         "If a handler cannot decode the result of a resolved step, the advice is to resolve it again", .long,
         arguments: [
-            StepError.undecodable(step: "send", reason: "it is null").description,
-            "the step 'send' has a result of another type: it is null",
+            StepError.undecodable(step: "send", reason: "it is null").failure,
+            JobFailure(.permanent, code: "step.undecodable", message: "unlike the step 'other' it is null").from(
+                step: "send"),
         ])
-    func undecodable(message: String) async throws {
+    func undecodable(failure: JobFailure) async throws {
         try await HTTPFleet.use(workers: 0) { web in
             let store = web.fleet.store
             let gaia = Shell(environment: web.fleet.place.environment)
-            let failure = JobFailure(.permanent, code: "step.undecodable", message: message)
             try await store.playAttempt("k", ["send": .start(), "other": .start()], then: .unsure)
             try await gaia("job resolve k --step other --as succeeded")
             try await gaia("job resolve k --step send --as succeeded")

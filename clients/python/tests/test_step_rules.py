@@ -118,6 +118,26 @@ def test_a_caught_error_comes_again_without_the_body(error: Exception, again: li
     assert runs == [1]
 
 
+@pytest.mark.parametrize("is_replayed", [False, True])
+@pytest.mark.parametrize("is_same", [False, True])
+def test_a_failure_names_its_step_only_if_it_is_the_error_of_that_step(is_same: bool, is_replayed: bool) -> None:
+    async def ship() -> None:
+        raise Failure("no", kind="permanent")
+
+    async def handler(job: Job) -> None:
+        try:
+            await job.step("ship", ship)
+        except Failure as error:
+            await job.step("refund", int)
+            if is_same:
+                raise
+            raise Failure("no", kind="permanent") from error
+
+    recorded = {"kind": "step", "state": "failed", "error": {"kind": "permanent", "code": "error", "message": "no"}}
+    outcome = attempt(handler, lambda _: {"state": "succeeded", "output": 0}, steps={"ship": recorded} if is_replayed else {})
+    assert (outcome.members["message"], outcome.members.get("step")) == ("no", "ship" if is_same else None)
+
+
 def test_attempts_start_again_with_each_step_and_an_error_that_nobody_has_seen_is_not_caught() -> None:
     failed: set[int] = set()
 

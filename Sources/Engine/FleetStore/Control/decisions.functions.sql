@@ -122,7 +122,7 @@ begin
         return coalesce(locked.state, 'unknown');
     end if;
     perform gaia.resolve_step(locked, step, decision, the_output);
-    note := jsonb_build_object('attempt', locked.attempt) || gaia.new_error('resolved', 'resolved', left(
+    note := jsonb_strip_nulls(jsonb_build_object('attempt', locked.attempt, 'step', step)) || gaia.new_error('resolved', 'resolved', left(
         coalesce('the step ''' || step || ''' was ', '') || 'resolved by an operator: ' || decision
             || coalesce(', ' || nullif(the_reason, ''), ''), 500));
     if step is not null and locked.steps_started > 1 then

@@ -24,12 +24,7 @@ language sql immutable as $$ select coalesce(step.steps_before < steps, false) $
 -- Whether the handler caught the failure of this step, ran other steps such as a refund, and then failed with the same error.
 create or replace function gaia.is_thrown_again(job gaia.job, step gaia.step) returns boolean
 language sql stable as $$
-    select job.state = 'discarded' and gaia.is_caught(step, job.steps) and case step.kind
-        when 'step' then error ->> 'code' in (step.output::json ->> 'code', 'step.failed')
-            and strpos(error ->> 'message', step.output::json ->> 'message') > 0
-        else error ->> 'code' in ('call.failed', 'signal.timed-out') and strpos(error ->> 'message', '''' || step.name || '''') > 0
-    end is true
-    from (select job.errors -> -1) last (error)
+    select (job.state = 'discarded' and gaia.is_caught(step, job.steps) and (gaia.last_error(job.errors)).step = step.name) is true
 $$;
 
 -- Whether a person has decided that a job must not run again: they cancelled it, dropped it, or resolved it as discarded.

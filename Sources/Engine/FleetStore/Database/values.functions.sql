@@ -24,7 +24,7 @@ create or replace function gaia.last_error(errors jsonb) returns gaia.job_error
 language sql immutable as $$
     select row(
         errors -> -1 ->> 'kind', errors -> -1 ->> 'code', errors -> -1 ->> 'message', (errors -> -1 ->> 'attempt')::integer,
-        errors -> -1 ->> 'worker', errors -> -1 ->> 'at')::gaia.job_error
+        errors -> -1 ->> 'worker', errors -> -1 ->> 'at', errors -> -1 ->> 'step')::gaia.job_error
 $$;
 
 -- Returns why a job was discarded or cancelled. It is 'other' if no rule depends on the reason, or if the job is in another state.
@@ -45,9 +45,9 @@ language sql immutable as $$
         else 'other' end
 $$;
 
--- Returns a job's last error for its published result, without the internal fields 'at', 'claimed_at', 'release' and 'lost'.
+-- Returns a job's last error for its published result, without the internal fields 'at', 'claimed_at', 'release', 'lost' and 'step'.
 create or replace function gaia.result_error(errors jsonb) returns jsonb
-language sql immutable as $$ select (errors -> -1) - array['at', 'claimed_at', 'release', 'lost'] $$;
+language sql immutable as $$ select (errors -> -1) - array['at', 'claimed_at', 'release', 'lost', 'step'] $$;
 
 -- Builds a command to paste into a shell: replaces each %s with the next word, quoted if needed. `ShellCommand` does the same in Swift.
 create or replace function gaia.shell_command(template text, variadic words text[]) returns text

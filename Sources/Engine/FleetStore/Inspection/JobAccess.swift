@@ -88,7 +88,11 @@ extension JobRecord {
         // The kinds, codes and times of its errors stay. `try?`: an error that cannot be read is left out.
         let errors = RawJSON(unchecked: errors).elements?.compactMap { error -> String? in
             let message = error["message"]?.string.flatMap(level.shown) ?? ViewerMask.hidden
-            return try? error.setting(RawJSON(unchecked: JSONValue.object(["message": .string(message)]).text())).text
+            let step = error["step"]?.string.map { level.shown($0) ?? ViewerMask.hidden }
+            let texts: JSONValue =
+                step.map { .object(["message": .string(message), "step": .string($0)]) }
+                ?? .object(["message": .string(message)])
+            return try? error.setting(RawJSON(unchecked: texts.text())).text
         }
         record.errors = "[\((errors ?? []).joined(separator: ","))]"
         return record

@@ -10,7 +10,7 @@ create domain gaia.job_state as text check (
     value in ('scheduled', 'queued', 'running', 'retrying', 'succeeded', 'discarded', 'cancelled', 'indeterminate'));
 create domain gaia.wait_reason as text check (value in ('jobs', 'step'));
 -- An entry of gaia.job.errors: see gaia.last_error. `worker` is empty if the ledger wrote the entry itself.
-create type gaia.job_error as (kind text, code text, message text, attempt integer, worker text, at text);
+create type gaia.job_error as (kind text, code text, message text, attempt integer, worker text, at text, step text);
 -- Why a job has ended, as far as a rule depends on it: see gaia.why_ended. This is an enum, so that a misspelt reason is an error.
 create type gaia.end_reason as enum ('expired', 'deadline', 'cycle', 'undecodable-step', 'not-needed', 'erased', 'other');
 -- A text that fits into a property of an AMQP message.
@@ -109,6 +109,7 @@ create table gaia.job (
 
     output text,
     -- The failed attempts: kind, code, message, attempt, worker, at. An entry that ended a running attempt also has gaia.claim_note.
+    -- `step` names the step that the error has come from, or that an operator has resolved.
     errors jsonb not null default '[]',
     -- The progress that the handler last reported.
     progress jsonb,

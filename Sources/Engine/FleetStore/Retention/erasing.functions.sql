@@ -101,9 +101,10 @@ exception when data_exception or program_limit_exceeded then
     return coalesce(stored = given, false);
 end $$;
 
+-- Blanks the messages of errors. It also removes the names of their steps, because a handler can build these from a person's id.
 create or replace function gaia.without_messages(errors jsonb) returns jsonb
 language sql immutable as $$
-    select coalesce(jsonb_agg(error || '{"message": "(erased)"}' order by number), '[]')
+    select coalesce(jsonb_agg(error - 'step' || '{"message": "(erased)"}' order by number), '[]')
     from jsonb_array_elements(errors) with ordinality as entry (error, number)
 $$;
 

@@ -205,6 +205,7 @@ extension APISchema {
                     optional: [
                         "claimed_at": .string("When the attempt began."),
                         "release": .string("The release that ran it."),
+                        "step": .string("The step that the error has come from, or that an operator has resolved."),
                     ]), "Failed attempts, oldest first."),
             "progress": .object(
                 "The last progress that the handler reported.", optional: ["fraction": .number(), "note": .string()]),

@@ -59,6 +59,7 @@ class Attempt:
         self.is_suspended = self.has_ended = False
         self.grace_seconds = 2.0  # How long a handler that must stop still waits for the record of a step.
         self.error: BaseException | None = None
+        self.step_errors: dict[str, BaseException] = {}  # The last error that each step has raised, oldest first.
         self.progress: dict[str, Any] = {}
         self._lock = threading.Lock()
         self._enqueued: EnqueuedJobs | None = None
@@ -135,10 +136,11 @@ class Attempt:
             return failed("permanent", error.code, error.reason, **self.enqueued_on)
         if isinstance(error, Busy):
             return Outcome("snooze", error.snooze)
+        origin = {"step": name for name, raised in list(self.step_errors.items()) if raised is error}
         if isinstance(error, Failure):
             pause = {} if error.retry_after is None else {"retry_after_ms": _pause_ms(error.retry_after)}
-            return failed(error.kind, code, message, **pause)
-        return failed("permanent" if isinstance(error, StepError) else "transient", code, message)
+            return failed(error.kind, code, message, **pause, **origin)
+        return failed("permanent" if isinstance(error, StepError) else "transient", code, message, **origin)
 
     def add_line(self, level: str, text: str, at: float) -> None:
         text = text.encode(errors="replace")[:LOG_LINE_BYTES_MAX].decode(errors="ignore")

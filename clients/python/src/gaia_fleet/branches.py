@@ -17,7 +17,7 @@ from typing import Any, TypeVar, cast
 from . import threads, timeouts
 from .attempt import Attempt, JobFacts
 from .errors import StepError, Stopped, Suspended
-from .steps import Step, Steps, calling_task, in_body, result, result_type
+from .steps import Step, Steps, calling_task, in_body, result_type
 
 T = TypeVar("T")
 Ending = tuple[Any, BaseException | None]  # An output or an error.
@@ -118,7 +118,7 @@ class Branches:
                 finally:
                     in_body.reset(previous)
                 step = await self.in_thread(self._steps.record, name, kind, output, started)
-            return result(name, step, kind)
+            return self._steps.result(name, step, kind)
 
     async def wait(self, name: str, kind: Any, ask: Callable[[], Step]) -> Any:
         task = self._note_caller()

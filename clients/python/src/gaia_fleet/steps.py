@@ -61,7 +61,7 @@ class Steps:
             finally:
                 in_body.reset(previous)
             step = self.record(name, kind, output, started)
-        return result(name, step, kind)
+        return self.result(name, step, kind)
 
     def around_body(self, job: JobFacts, name: str) -> Scope:
         return around(self._hooks, lambda hook: hook.step(job, name))
@@ -100,6 +100,7 @@ class Steps:
     def abandon(self, name: str, repeatable: bool, error: BaseException) -> None:
         """The body has raised an error. The handler can try the step again, unless it may have had its one effect."""
         caller = self._names[name]
+        self._note_error(name, error)
         if repeatable:
             del self._names[name]
         elif isinstance(error, Snooze) or (isinstance(error, Failure) and error.kind != "unsafe"):
@@ -152,7 +153,7 @@ class Steps:
         if step["state"] in ("failed", "timed-out"):
             self._failed_waits.add(name)
             self._thrown[name] = self._names[name], {"message": step["state"]}
-        return result(name, step, kind)
+        return self.result(name, step, kind)
 
     def _recorded_wait(self, action: str, name: str) -> Step | None:
         if in_body.get() or not self._attempt.definition.repeatable:
@@ -160,6 +161,19 @@ class Steps:
         return self._recorded(name, action)
 
     # Both
+
+    def result(self, name: str, step: Step, kind: Any) -> Any:
+        """Returns the output of a step that has ended, or raises its error."""
+        try:
+            return _result(name, step, kind)
+        except Exception as error:
+            self._note_error(name, error)
+            raise
+
+    def _note_error(self, name: str, error: BaseException) -> None:
+        """If the handler ends with this error, its outcome names the step."""
+        self._attempt.step_errors.pop(name, None)
+        self._attempt.step_errors[name] = error
 
     def _recorded(self, name: str, kind: str) -> Step | None:
         """Takes the name for this caller, and returns what an earlier attempt has recorded under it."""
@@ -219,7 +233,7 @@ def result_type(body: Callable[..., Any]) -> Any:
     return kind
 
 
-def result(name: str, step: Step, kind: Any) -> Any:
+def _result(name: str, step: Step, kind: Any) -> Any:
     if step["state"] == "cancelled":
         raise Cancelled(step["error"]["message"])
     if step["state"] == "failed" and step.get("kind") == "step":
