@@ -12,6 +12,7 @@ from enum import Enum
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any, Literal
+from unittest.mock import Mock
 
 import handlers
 import pydantic
@@ -20,7 +21,8 @@ from handlers import Order, Receipt
 from rig import PATIENCE, ROOT
 
 import gaia_fleet
-from gaia_fleet import Fleet, Job, JobError, PlainJob, StepError, Upstream, testing, values
+from gaia_fleet import Fleet, FleetError, Job, JobError, PlainJob, StepError, Upstream, testing, values
+from gaia_fleet.fleet import set_schedule
 
 
 @pytest.fixture(autouse=True)
@@ -217,3 +219,13 @@ def test_the_runner_has_children_upstream_jobs_and_a_recording() -> None:
         handlers.fleet.handle("shop/a b/c").signal("approved", Order(2))
     assert sent.signals == [("shop/a b/c", "approved", {"id": 2})]
     assert sent == [{"type": "shop.order.v1", "key": "k", "payload": {"id": 1}}]
+
+
+@pytest.mark.parametrize(
+    ("grant", "is_explained"), [("operate", True), ("enqueue:shop", True), ("read-file:a:grant operate", False)]
+)
+def test_the_advice_for_a_refused_schedule_follows_the_missing_grant_and_not_the_message(grant: str, is_explained: bool) -> None:
+    connection = Mock(**{"request.side_effect": FleetError(403, "missing_grant", f"this token lacks the grant {grant}", grant)})
+    with pytest.raises(FleetError) as refusal:
+        set_schedule(connection, {"key": "nightly", "type": "shop.tidy.v1"})
+    assert ("needs the grants operate and enqueue:shop.tidy.v1" in refusal.value.detail) == is_explained

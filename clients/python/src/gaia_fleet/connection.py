@@ -150,7 +150,7 @@ class Connection:
             else:
                 if response.status < 300:
                     return answer
-                error = FleetError(response.status, answer["code"], answer["detail"])
+                error = FleetError(response.status, answer["code"], answer["detail"], answer.get("grant"))
                 if error.code == "late_request":
                     self._clock_offset = int(response.headers["X-Gaia-Fleet"]) / 1000 - time.time()
                 if (response.status < 500 and response.status not in (408, 429)) or error.code == "job_held_up":

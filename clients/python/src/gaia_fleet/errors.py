@@ -5,11 +5,14 @@ from typing import Any, Literal
 
 
 class FleetError(Exception):
-    """The fleet has refused a request. If `status` is 0 it has not answered, and the request may have had its effect."""
+    """The fleet has refused a request. If `status` is 0 it has not answered, and the request may have had its effect.
 
-    def __init__(self, status: int, code: str, detail: str) -> None:
+    With the code `missing_grant`, `grant` is the grant that the token lacks, if the fleet has named it.
+    """
+
+    def __init__(self, status: int, code: str, detail: str, grant: str | None = None) -> None:
         super().__init__(f"{detail} ({code})")
-        self.status, self.code, self.detail = status, code, detail
+        self.status, self.code, self.detail, self.grant = status, code, detail, grant
 
 
 class JobError(Exception):

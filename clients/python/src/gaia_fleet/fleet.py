@@ -201,10 +201,11 @@ def set_schedule(connection: Connection, document: dict[str, Any], **options: An
     except FleetError as error:
         detail = error.detail
         # The server names only one of these two, and not always its scope. It names a grant for the payload exactly.
-        if error.code == "missing_grant" and ("grant operate" in detail or "grant enqueue:" in detail):
+        if error.grant and error.grant.partition(":")[0] in ("operate", "enqueue"):
             advice = "an admin can replace its grants: gaia token set"
             detail = f"the token needs the grants operate and enqueue:{document['type']}; {advice}"
-        raise FleetError(error.status, error.code, f"cannot set the schedule '{document['key']}': {detail}") from error
+        detail = f"cannot set the schedule '{document['key']}': {detail}"
+        raise FleetError(error.status, error.code, detail, error.grant) from error
 
 
 @dataclass(eq=False)
