@@ -12,6 +12,17 @@ struct DiscardedJobTests {
         _ = try await ledger.complete(key, owned, .discard(failure))
     }
 
+    @Test(
+        "A handler's error code does not count as a reason that only the ledger can find",
+        arguments: ["cycle", "expired", "erased"])
+    func borrowedCode(code: String) async throws {
+        try await Ledger.with { ledger in
+            try await ledger.store.playAttempt(
+                "k", [:], then: .discard(JobFailure(.permanent, code: code, message: "")))
+            #expect(try await ledger.lines("select gaia.why_ended(state, errors)::text from gaia.job") == ["other"])
+        }
+    }
+
     @Test("A retried job runs again under its key from its first attempt, keeps its errors, and is no longer listed")
     func retry() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in

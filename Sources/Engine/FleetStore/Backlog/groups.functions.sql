@@ -3,7 +3,8 @@
 -- Whether an ended job holds up its group. A failed job does so until an operator deals with it, unless `group_skips` is set.
 create or replace function gaia.blocks_group(job gaia.job) returns boolean
 language sql stable as $$
-    select job.group_name is not null and not job.group_skips and (job.state = 'indeterminate' or job.state = 'discarded' and not job.is_dropped)
+    select job.group_name is not null and not job.group_skips
+        and (job.state = 'indeterminate' or job.state = 'discarded' and not job.is_dropped)
 $$;
 
 -- Returns the jobs that wait in line in a group, the oldest first. The job at the front (gaia.first_in_group) is not included.

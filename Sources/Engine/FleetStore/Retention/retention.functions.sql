@@ -89,7 +89,8 @@ language sql stable as $$
         -- its details. So we keep such a job whole if `is_copied`, or if its parent is unfinished or indeterminate. A failed parent does
         -- not count, or parent and child could keep each other forever.
         or job.state <> 'succeeded' and (is_copied or job.parent_key is not null and exists (
-            select from gaia.job_by_key(job.parent_subsystem, job.parent_key) where finished_at is null or state = 'indeterminate')) is true,
+            select from gaia.job_by_key(job.parent_subsystem, job.parent_key)
+            where finished_at is null or state = 'indeterminate')) is true,
         job.state = 'succeeded' and (
             -- The job's parent can run again, and would then enqueue it a second time.
             job.parent_key is not null and (

@@ -205,7 +205,8 @@ declare
     hash constant pg_catalog.bytea := gaia.text_hash(row(entry.priority, task.lesson, needed, given_back_by)::text || (folded = '{}'));
     ready gaia.ready_task;
 begin
-    insert into gaia.ready_task (key, bucket, priority, lesson, capabilities, last_worker, subject, paths, prefixes, since, turn, must_run_alone)
+    insert into gaia.ready_task (
+        key, bucket, priority, lesson, capabilities, last_worker, subject, paths, prefixes, since, turn, must_run_alone)
     values (
         entry.key, encode(substr(hash, 1, 16), 'hex')::uuid, entry.priority, task.lesson, needed, given_back_by, entry.subject, folded,
         gaia.path_prefixes(folded), first_due, entry.turn, entry.must_run_alone)
