@@ -136,7 +136,8 @@ class Attempt:
             return failed("permanent", error.code, error.reason, **self.enqueued_on)
         if isinstance(error, Busy):
             return Outcome("snooze", error.snooze)
-        origin = {"step": name for name, raised in list(self.step_errors.items()) if raised is error}
+        steps = [name for name, raised in list(self.step_errors.items()) if raised is error]
+        origin = {"step": steps[-1]} if steps else {}
         if isinstance(error, Failure):
             pause = {} if error.retry_after is None else {"retry_after_ms": _pause_ms(error.retry_after)}
             return failed(error.kind, code, message, **pause, **origin)
