@@ -278,14 +278,14 @@ struct TickTests {
                 """)
             try await bench.set("discarded", where: "run = '\(last.key)'")
             try await bench.listFailures()
-            let steps: [(deleted: String, failures: Int)] = [
-                ("discarded_job where false", 1), ("discarded_job where key = '\(last.key)'", 1),
-                ("discarded_job where key = 'other'", 0), ("job", 0),
+            let steps: [(sql: String, failures: Int)] = [
+                ("select gaia.drop_jobs('{}', '{}')", 1), ("select gaia.drop_jobs('{test}', array['\(last.key)'])", 1),
+                ("select gaia.drop_jobs('{test}', '{other}')", 0), ("delete from gaia.job", 0),
             ]
             for step in steps {
-                try await bench.ledger.pool.script("delete from gaia.\(step.deleted)")
+                try await bench.ledger.pool.script(step.sql)
                 #expect(try await judged().first?.state == .failed)
-                #expect(try await bench.record().failures == step.failures, "\(step.deleted)")
+                #expect(try await bench.record().failures == step.failures, "\(step.sql)")
             }
         }
     }
