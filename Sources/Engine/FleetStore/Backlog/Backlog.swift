@@ -20,17 +20,12 @@ package struct Pick: Sendable, Equatable {
     /// Not empty, and unique among the worker's requests.
     package let id: String
     package let wanted: Int
-    /// As `gaia.backlog_priority` has them.
-    package let priorities: ClosedRange<Int>
     /// The roots that the worker does not have. It gets no job that is known to need one of them.
     package var lacks: [String] = []
 
-    package init(
-        subsystem: String, types: [String]?, owner: WorkerEpoch, id: String, wanted: Int,
-        priorities: ClosedRange<Int> = -100...2000
-    ) {
+    package init(subsystem: String, types: [String]?, owner: WorkerEpoch, id: String, wanted: Int) {
         (self.subsystem, self.types, self.owner, self.id) = (subsystem, types, owner, id)
-        (self.wanted, self.priorities) = (wanted, priorities)
+        self.wanted = wanted
     }
 }
 
@@ -143,7 +138,7 @@ extension FleetStore {
         return SQL.pickJobs(
             subsystem: first.subsystem, types: first.types, workers: picks.map { $0.owner.worker },
             epochs: picks.map { $0.owner.epoch }, requests: picks.map { $0.id }, wanted: picks.map { $0.wanted },
-            priorityMin: first.priorities.lowerBound, priorityMax: first.priorities.upperBound, lacks: first.lacks
+            lacks: first.lacks
         ).map { ($0.picked, $0.wait) }
     }
 

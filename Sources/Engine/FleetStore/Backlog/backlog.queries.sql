@@ -40,45 +40,8 @@ select subsystem, key, refusal from arrived where refusal is not null;
 
 -- name: admitStored :count
 -- null: @reply_tos[], @correlation_ids[]
--- Puts the jobs that `SQL.storeJobs` has just stored in this transaction into the backlog, in order of arrival. Delayed jobs are scheduled
--- instead. If a message repeats a job but has another reply address, we save that address in gaia.waiter and send the result there too.
-with stored as materialized (
-    select given.*, job.finished_at, job.not_before, (given.reply_to, coalesce(given.correlation_id, given.key))
-        is distinct from (job.reply_to, coalesce(job.correlation_id, given.key)) as is_repeat
-    from unnest(@subsystems::text[], @keys::text[], @reply_tos::text[], @correlation_ids::text[])
-        with ordinality as given (subsystem, key, reply_to, correlation_id, number)
-    cross join lateral (
-        -- The test of `xmin` keeps only the jobs that `SQL.storeJobs` has inserted or updated in this transaction.
-        select reply_to, correlation_id, finished_at, not_before from gaia.job
-        where subsystem = given.subsystem and key = given.key and xmin = pg_current_xact_id_if_assigned()::xid limit 1
-    ) job
-), delayed as (
-    -- The times are a microsecond apart, so that the leader stages jobs with the same delay in the order of their arrival.
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-    select subsystem, key, not_before + number * interval '1 microsecond', 'scheduled' from stored
-    where not_before > now() and finished_at is null
-    order by subsystem, key
-    on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason
-), noted as (
-    insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
-    select subsystem, key, reply_to, coalesce(correlation_id, key) from stored where is_repeat and reply_to is not null
-    order by subsystem, key
-    on conflict do nothing
-    returning 1
-), placed as (
-    -- Reserve a delayed job's place in its group now, so that later jobs cannot overtake it.
-    select gaia.reserve_places(array_agg(subsystem order by number), array_agg(key order by number)) from stored
-    having bool_or(not_before > now())
-), erased as (
-    -- A job about an erased person ends as soon as it is stored. No worker will run it, so we tell the leader to publish its result.
-    select gaia.publish_now(subsystem, key) from stored where finished_at is not null
-)
-select cardinality(gaia.admit(subsystem, keys)) as admitted
-from (select subsystem, array_agg(key order by number) as keys from stored group by subsystem order by subsystem) batch
--- These conditions are always true. The first makes the CTEs above run before gaia.admit locks the backlog. The second raises the lock
--- timeout to 1 s, because other workers can hold that lock for longer than the usual timeout (`SQL.impatient`).
-where (select count(*) from noted) + (select count(*) from erased) + (select count(*) from placed) >= 0
-  and (select set_config('lock_timeout', '1s', true)) is not null;
+-- Run this after `SQL.storeJobs`, in the same transaction.
+select gaia.admit_stored(@subsystems, @keys, @reply_tos, @correlation_ids);
 
 -- name: pickJobs :one
 -- null: @types, wait_ms
@@ -87,8 +50,7 @@ where (select count(*) from noted) + (select count(*) from erased) + (select cou
 select cardinality(keys) as picked, wait_ms
 from gaia.pick(
     the_subsystem => @subsystem, types => @types::text[], workers => @workers::int8[], epochs => @epochs::int4[],
-    requests => @requests::text[], wanted => @wanted::int4[], priority_min => @priority_min::int4, priority_max => @priority_max::int4,
-    lacks => @lacks::text[]);
+    requests => @requests::text[], wanted => @wanted::int4[], lacks => @lacks::text[]);
 
 -- name: takenJobs :many
 -- null: reply_to, correlation_id, subject, traceparent, producer, backoff, group_name, run

@@ -1,4 +1,4 @@
--- Functions that cancel a job, resolve it, or end its delay. Each takes effect when the caller's transaction commits.
+-- Functions that cancel a job, resolve it, drop it, or end its delay. Each takes effect when the caller's transaction commits.
 
 -- Cancels a job in any state. Other services can call it too, in their own transactions.
 --   select gaia.cancel('api', 'order-17', 'the customer left');
@@ -108,8 +108,7 @@ begin
     -- This cast raises an error unless the output is valid JSON. We need that, because the output becomes part of the job's result.
     perform the_output::json;
     locked := gaia.job_to_decide(the_subsystem, the_key);
-    if locked.state = 'discarded' and locked.errors -> -1 ->> 'code' = 'step.undecodable'
-        and step is not null and the_output is not null then
+    if gaia.why_ended(locked.state, locked.errors) = 'undecodable-step' and step is not null and the_output is not null then
         -- The handler could not decode the step's output. Make the step indeterminate again, so that gaia.resolve_step can replace it.
         update gaia.step set state = 'started', output = null, finished_at = null
         where key = the_key and subsystem = the_subsystem and name = resolve.step and kind = 'step' and state = 'succeeded';
@@ -123,7 +122,7 @@ begin
         return coalesce(locked.state, 'unknown');
     end if;
     perform gaia.resolve_step(locked, step, decision, the_output);
-    note := jsonb_build_object('attempt', locked.attempt) || gaia.new_error('resolved', 'resolved', left(
+    note := jsonb_strip_nulls(jsonb_build_object('attempt', locked.attempt, 'step', step)) || gaia.new_error('resolved', 'resolved', left(
         coalesce('the step ''' || step || ''' was ', '') || 'resolved by an operator: ' || decision
             || coalesce(', ' || nullif(the_reason, ''), ''), 500));
     if step is not null and locked.steps_started > 1 then
@@ -132,7 +131,8 @@ begin
         where subsystem = the_subsystem and key = the_key;
     elsif step is null then
         perform gaia.end_job(
-            the_subsystem, the_key, decision, note, case decision when 'succeeded' then coalesce(the_output, 'null') end);
+            the_subsystem, the_key, decision, note, case decision when 'succeeded' then coalesce(the_output, 'null') end,
+            drops => decision = 'discarded');
     else
         perform gaia.restart_jobs(array[the_subsystem], array[the_key], note);
         -- The operator decided about one step only. If somebody had asked to cancel the job, that request still applies.
@@ -140,6 +140,26 @@ begin
         perform gaia.rejoin_groups(array[the_subsystem], array[the_key]);
     end if;
     return 'resolved';
+end $$;
+
+-- Drops discarded jobs: they leave the list of discarded jobs, but stay in gaia.job until they age out. Returns the jobs that it has
+-- dropped. This function locks the jobs itself.
+create or replace function gaia.drop_jobs(subsystems text[], keys text[]) returns table (subsystem text, key text)
+language plpgsql as $$
+#variable_conflict use_column
+declare
+    places constant tid[] := array(
+        select locked.ctid from (select * from unnest(subsystems, keys) as given (subsystem, key) order by subsystem, key) given, lateral (
+            select ctid from gaia.job
+            where subsystem = given.subsystem and key = given.key and state = 'discarded' and not is_dropped for no key update) locked);
+begin
+    return query
+    with dropped as (
+        update gaia.job set is_dropped = true where ctid = any (places) returning subsystem, key
+    ), unlisted as (
+        delete from gaia.discarded_job using dropped where discarded_job.subsystem = dropped.subsystem and discarded_job.key = dropped.key
+    )
+    select * from dropped;
 end $$;
 
 -- Makes a job due now if it is delayed, waits for its next attempt, or sleeps in a step. Returns false if it does not wait for a time.

@@ -13,7 +13,7 @@ select gaia.begin_request(
 
 -- name: requestRelease :count
 -- Marks a failed request as no longer in progress, so that the sender can repeat it at once.
-update gaia.request set begun_at = '-infinity' where sender = gaia.request_sender(@principal) and id = gaia.request_id(@id);
+update gaia.request set is_released = true where sender = gaia.request_sender(@principal) and id = gaia.request_id(@id);
 
 -- name: requestEnd :count
 -- null: @action_id

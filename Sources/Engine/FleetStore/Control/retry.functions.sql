@@ -24,12 +24,7 @@ language sql immutable as $$ select coalesce(step.steps_before < steps, false) $
 -- Whether the handler caught the failure of this step, ran other steps such as a refund, and then failed with the same error.
 create or replace function gaia.is_thrown_again(job gaia.job, step gaia.step) returns boolean
 language sql stable as $$
-    select job.state = 'discarded' and gaia.is_caught(step, job.steps) and case step.kind
-        when 'step' then error ->> 'code' in (step.output::json ->> 'code', 'step.failed')
-            and strpos(error ->> 'message', step.output::json ->> 'message') > 0
-        else error ->> 'code' in ('call.failed', 'signal.timed-out') and strpos(error ->> 'message', '''' || step.name || '''') > 0
-    end is true
-    from (select job.errors -> -1) last (error)
+    select (job.state = 'discarded' and gaia.is_caught(step, job.steps) and (gaia.last_error(job.errors)).step = step.name) is true
 $$;
 
 -- Whether a person has decided that a job must not run again: they cancelled it, dropped it, or resolved it as discarded.
@@ -38,14 +33,14 @@ language plpgsql stable as $$
 begin
     return case job.state
         when 'cancelled' then exists (select from gaia.cancellation where subsystem = job.subsystem and key = job.key and is_decision)
-        when 'discarded' then not exists (select from gaia.discarded_job where subsystem = job.subsystem and key = job.key)
+        when 'discarded' then job.is_dropped
         else false end;
 end $$;
 
 -- Whether a job that must not be repeated was cancelled while its handler ran.
 create or replace function gaia.may_have_run(job gaia.job) returns boolean
 language sql immutable as $$
-    select job.state = 'cancelled' and not job.repeatable and coalesce(job.errors -> -1 ->> 'worker', '') <> ''
+    select job.state = 'cancelled' and not job.repeatable and coalesce((gaia.last_error(job.errors)).worker, '') <> ''
 $$;
 
 -- Whether a job has stopped before it had undone all its steps. A retry then lets it finish undoing them.
@@ -79,7 +74,7 @@ declare
 begin
     reason := case
         when stored.finished_at is null or stored.state = 'succeeded' then stored.state
-        when stored.erased and (stored.payload = '{}' or stored.errors -> -1 ->> 'code' = 'erased') then 'erased'
+        when stored.erased and (stored.payload = '{}' or gaia.why_ended(stored.state, stored.errors) = 'erased') then 'erased'
         when stored.details_removed then 'details-removed'
         when stored.outlived and not gaia.is_run_kept(stored.run) then 'outlived'
         when stored.run is distinct from lifted_run and not goes_on_undoing
@@ -163,7 +158,7 @@ begin
     if reason is null and gaia.is_not_needed(job.state, job.errors) then
         reason := 'not-needed';
     elsif reason is null and job.is_child and not is_named and not gaia.is_wanted(job, true) then
-        select 'caught', job.producer into reason, other;
+        select 'caught', job.parent_subsystem || '/' || job.parent_key into reason, other;
     end if;
 end $$;
 

@@ -131,7 +131,7 @@ with blocked as materialized (
         order by 1, 2 limit @each_kind_max)
 )
 select listed.subsystem, listed.key, coalesce(job.state, 'dead-lettered') as state, job.type, job.token, job.finished_at as since,
-    left(job.errors -> -1 ->> 'message', 500) as message, gaia.blocks_group(job) is true as blocks_group,
+    left((gaia.last_error(job.errors)).message, 500) as message, gaia.blocks_group(job) is true as blocks_group,
     dependent.key is not null as blocks_jobs, case when dependent.run = job.run then job.run end as blocked_run,
     array(select name from gaia.steps_of(job.subsystem, job.key) step where job.steps_started > 0 and step.state = 'started'
         order by number) as started_steps
@@ -196,15 +196,7 @@ limit @at_most;
 
 -- name: dropDiscarded :count
 -- Removes jobs from the list of discarded jobs. The jobs themselves stay until they age out.
-with named as materialized (
-    select * from unnest(@subsystems::text[], @keys::text[]) as given (subsystem, key)
-), locked as materialized (
-    select from named join gaia.job using (subsystem, key) order by named.subsystem, named.key for no key update of job
-)
-delete from gaia.discarded_job using named
--- The condition on the count is always true. It makes PostgreSQL lock the jobs before it deletes a row.
-where discarded_job.subsystem = named.subsystem and discarded_job.key = named.key and (select count(*) from locked) >= 0
-returning 1;
+select key from gaia.drop_jobs(@subsystems, @keys);
 
 -- name: fingerprints :many
 select gaia.cause_name(type, code, '') || gaia.subgroup_suffix(message)

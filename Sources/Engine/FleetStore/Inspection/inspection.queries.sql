@@ -192,13 +192,13 @@ from gaia.search_jobs(
 -- returns: JobListing
 -- null: code, message, duration_ms, due_at
 -- What a list shows of jobs besides their state. After an operator's retry, `started_at` is out of date until the next claim.
-select job.subsystem, job.key, error ->> 'code' as code, left(error ->> 'message', 500) as message,
+select job.subsystem, job.key, (error).code, left((error).message, 500) as message,
     case when started_at >= coalesce(retried_at, started_at) then gaia.to_ms(coalesce(finished_at, failed_at, now()) - started_at) end
         as duration_ms,
     case when state in ('scheduled', 'retrying') then nullif(not_before, 'infinity') end as due_at, gaia.can_run_now(job) as can_run_now
 from unnest(@subsystems::text[], @keys::text[]) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job,
-    lateral (select case when state <> 'succeeded' then errors -> -1 end as error) latest,
-    lateral (select case when state = 'retrying' then greatest(claimed_at, (error ->> 'at')::timestamptz) end as failed_at) attempt;
+    lateral (select case when state <> 'succeeded' then gaia.last_error(errors) end as error) latest,
+    lateral (select case when state = 'retrying' then greatest(claimed_at, (error).at::timestamptz) end as failed_at) attempt;
 
 -- name: counts :many
 -- The number of jobs in each state.
@@ -229,8 +229,8 @@ select id, name, host, process_id, version, release, state, subsystems, unserved
     coalesce(case mode when 'remote' then (
         select jsonb_object_agg(subsystem, jsonb_build_object('busy', remote.busy, 'slots', remote.slots))
         from gaia.remote_load remote where remote.worker = worker.id) end, load) as load_by_name,
-    -- How long ago the worker was lost. Null if it is alive or has drained: a drain ends the lease, so `lease_until` equals `gone_at`.
-    case when state = 'gone' and lease_until <> gone_at then extract(epoch from now() - gone_at)::float8 end as lost_seconds
+    -- How long ago the worker was lost. Null if it is alive or has drained.
+    case when gone_reason = 'lost' then extract(epoch from now() - gone_at)::float8 end as lost_seconds
 from gaia.worker left join reported using (id)
 where state <> 'gone' or gone_at > now() - interval '1 hour'
 order by state = 'gone', mode = 'remote', id
@@ -302,9 +302,8 @@ with discards as materialized (
     ) recent
     group by 1
 ), recent_workers as materialized (
-    -- A worker that drains ends its own lease, so its `lease_until` equals `gone_at`.
     select subsystems, not_stopping, state = 'gone' as is_lost from gaia.worker
-    where state <> 'gone' or lease_until <> gone_at and gone_at > now() - interval '15 minutes'
+    where state <> 'gone' or gone_reason = 'lost' and gone_at > now() - interval '15 minutes'
 )
 select name as subsystem,
     (select count(*) from (select from gaia.indeterminate_job where subsystem = known.name limit @count_max) sample) as indeterminate_jobs,

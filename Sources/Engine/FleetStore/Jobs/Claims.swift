@@ -179,6 +179,7 @@ extension FleetStore {
     package func claim(_ requests: [ClaimRequest], by owner: WorkerEpoch, replacing unanswered: [ClaimID]) async throws
         -> [ClaimAnswer?]
     {
+        let lostTokens = Dictionary(unanswered.map { ($0.identity, $0.token) }, uniquingKeysWith: max)
         let query = SQL.claim(
             subsystems: requests.map { $0.job.type.subsystem }, keys: requests.map { $0.job.key },
             types: requests.map { $0.job.type.name }, payloads: requests.map { $0.payload },
@@ -188,7 +189,7 @@ extension FleetStore {
             repeatable: requests.map { $0.isRepeatable }, backoffs: requests.map { $0.job.backoff?.description },
             publishedAts: requests.map { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) },
             deadlines: requests.map { $0.job.deadline }, runs: requests.map { $0.job.run },
-            worker: owner.worker, epoch: owner.epoch, unanswered: unanswered.map { "\($0.token)/\($0.identity)" })
+            lostTokens: requests.map { lostTokens[$0.job.identity] }, worker: owner.worker, epoch: owner.epoch)
         return Self.answers(to: requests, in: try await lockingJobs(query)) { try Self.claimed($0, $1.job) }
     }
 

@@ -9,6 +9,10 @@
 create domain gaia.job_state as text check (
     value in ('scheduled', 'queued', 'running', 'retrying', 'succeeded', 'discarded', 'cancelled', 'indeterminate'));
 create domain gaia.wait_reason as text check (value in ('jobs', 'step'));
+-- An entry of gaia.job.errors: see gaia.last_error. `worker` is empty if the ledger wrote the entry itself.
+create type gaia.job_error as (kind text, code text, message text, attempt integer, worker text, at text, step text);
+-- Why a job has ended, as far as a rule depends on it: see gaia.why_ended. This is an enum, so that a misspelt reason is an error.
+create type gaia.end_reason as enum ('expired', 'deadline', 'cycle', 'undecodable-step', 'not-needed', 'erased', 'other');
 -- A text that fits into a property of an AMQP message.
 create domain gaia.short_string as text check (octet_length(value) <= 255);
 
@@ -61,6 +65,9 @@ create table gaia.job (
     traceparent gaia.short_string,
     -- Who sent the job. From SQL this is 'sql', or 'sql ROLE' for an application.
     producer gaia.short_string,
+    -- The job whose handler has enqueued or called this one. `producer` then names it too, but a client can claim any such name.
+    parent_subsystem text,
+    parent_key text,
     -- Whose grants apply while the job runs, if `producer` does not say that: see senders.functions.sql.
     sender gaia.short_string,
     -- The name of the run that the job belongs to. Jobs that this job enqueues or calls join the same run.
@@ -93,12 +100,16 @@ create table gaia.job (
     -- When the job was last restarted after it had ended, as by an operator's retry: see gaia.restart_jobs.
     retried_at timestamptz,
     finished_at timestamptz,
+    -- True if an operator has dropped this discarded job, or has resolved it as discarded. It then needs no more attention, and neither
+    -- its group nor its dependents wait for a retry. A retry clears it.
+    is_dropped boolean not null default false,
     -- When we last knew that the job had a message: the leader published it, or a worker reported holding it. The leader also sets this
     -- when it starts to check whether the message is lost. A claim clears it. See gaia.queue.
     message_seen_at timestamptz,
 
     output text,
     -- The failed attempts: kind, code, message, attempt, worker, at. An entry that ended a running attempt also has gaia.claim_note.
+    -- `step` names the step that the error has come from, or that an operator has resolved.
     errors jsonb not null default '[]',
     -- The progress that the handler last reported.
     progress jsonb,
@@ -198,8 +209,11 @@ create table gaia.unpublished (
     refused_at timestamptz not null default now(),
     -- How many of the leader's rounds have failed for it since its destination last took a result.
     tries integer not null default 0,
-    -- 'infinity' after the leader's last try. Then an operator decides.
-    due_at timestamptz not null default now() + interval '5 seconds',
-    primary key (key, subsystem, reply_to, correlation_id)
+    -- When the leader tries again.
+    due_at timestamptz default now() + interval '5 seconds',
+    -- True after the leader's last try. Then an operator decides.
+    is_given_up boolean not null default false,
+    primary key (key, subsystem, reply_to, correlation_id),
+    constraint unpublished_time check (is_given_up = (due_at is null))
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index unpublished_due on gaia.unpublished (due_at);

@@ -139,7 +139,7 @@ update gaia.worker set reported_at = @reported_at where id = @worker;
 update gaia.worker set doubted_until = greatest(doubted_until, now() + gaia.from_ms(@span_ms::int8))
 where id = any (array(
     select id from gaia.worker
-    where mode = 'push' and coalesce(subsystems && @subsystems::text[], true) and doubted_until is distinct from '-infinity'
+    where mode = 'push' and coalesce(subsystems && @subsystems::text[], true) and not are_results_resent
       and (state <> 'gone' or gone_at > now() - interval '10 minutes')
     order by id
     for no key update));
@@ -152,7 +152,7 @@ where id = any (array(
 -- @unsettled_max: the most messages that a worker can have from one queue.
 with dead as materialized (
     select id, renewed_at, gone_at from gaia.worker
-    where state = 'gone' and lease_until <> gone_at and renewed_at <= doubted_until
+    where gone_reason = 'lost' and renewed_at <= doubted_until
       and exists (select from gaia.leader where term = @term)
     order by id
     for no key update
@@ -170,7 +170,7 @@ with dead as materialized (
         for no key update skip locked) locked on true
     where recent.position <= @unsettled_max
 ), done as (
-    update gaia.worker set doubted_until = '-infinity'
+    update gaia.worker set doubted_until = null, are_results_resent = true
     where id = any (array(
         select id from dead where gone_at < now() - interval '10 minutes' or id not in (select worker from tried where is_skipped)))
 )

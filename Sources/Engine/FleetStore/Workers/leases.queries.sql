@@ -24,10 +24,11 @@ where id = @worker and epoch = @epoch and state <> 'gone';
 -- A running worker's row can be missing or out of date, because it was deleted or a backup was restored. We store the row as 'gone', with
 -- the last epoch that the worker knows. So the worker's next epoch is higher than all its earlier ones.
 insert into gaia.worker (
-    name, host, process_id, version, subsystems, slots, mode, release, types, types_hash, unserved, id, epoch, state, lease_until, gone_at)
+    name, host, process_id, version, subsystems, slots, mode, release, types, types_hash, unserved, id, epoch, state, lease_until, gone_at,
+    gone_reason)
 values (
     @name, @host, @process_id, @version, @subsystems, @slots, @mode, @release, @types::text::jsonb, gaia.text_hash(@types::text),
-    @unserved::text::jsonb, @worker, @last_epoch, 'gone', now(), now())
+    @unserved::text::jsonb, @worker, @last_epoch, 'gone', now(), now(), 'left')
 on conflict (id) do update set epoch = excluded.epoch, state = 'gone' where worker.epoch < excluded.epoch;
 
 -- name: epochOf :one
@@ -36,15 +37,15 @@ select epoch from gaia.worker where id = @worker;
 -- name: beginEpoch :optional
 -- Begins a worker's next epoch after its last one has ended. We require the old epoch, so that a delayed copy of this call does nothing.
 update gaia.worker
-set epoch = epoch + 1, state = 'live', gone_at = null, lease_until = now() + gaia.from_ms(@lease_ms::int8),
-    renewed_at = now(), busy = 0, not_stopping = '{}', doubted_until = nullif(doubted_until, '-infinity')
+set epoch = epoch + 1, state = 'live', gone_at = null, gone_reason = null, lease_until = now() + gaia.from_ms(@lease_ms::int8),
+    renewed_at = now(), busy = 0, not_stopping = '{}', are_results_resent = false
 where id = @worker and epoch = @epoch
 returning epoch;
 
 -- name: releaseWorker :count
 -- Ends the epoch of a worker that has drained. Jobs that it still owns can be claimed at once.
 update gaia.worker
-set epoch = epoch + 1, state = 'gone', gone_at = now(), lease_until = now(), busy = 0
+set epoch = epoch + 1, state = 'gone', gone_at = now(), gone_reason = 'left', lease_until = now(), busy = 0
 where id = @worker and epoch = @epoch and state <> 'gone';
 
 -- name: holdLiveness :one
@@ -88,7 +89,7 @@ order by id;
 -- The leader ends the epoch of a worker that seems dead. We check again that its lease was not renewed or its liveness lock is free.
 -- @renewed_at: the last renewal if the lease has expired, or null to require a free liveness lock.
 update gaia.worker
-set epoch = epoch + 1, state = 'gone', gone_at = now(), busy = 0
+set epoch = epoch + 1, state = 'gone', gone_at = now(), gone_reason = 'lost', busy = 0
 where id = @worker and epoch = @epoch and state <> 'gone' and exists (select from gaia.leader where term = @term)
   and (renewed_at = @renewed_at
     or has_lock and not exists (select from gaia.advisory_lock where class = @lock_class::bigint and key = worker.id % 4294967296));

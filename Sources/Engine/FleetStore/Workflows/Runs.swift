@@ -153,14 +153,11 @@ struct IndexCursor {
 
 extension RunJob {
     fileprivate init(_ row: SQL.RunJobsRow) {
-        // Other producers have a space or no slash in their name, such as "cron a/b".
-        let parent = row.producer.flatMap { JobIdentity($0) }
         self.init(
             identity: JobIdentity(subsystem: row.subsystem, key: row.key), type: row.type, state: row.state,
-            isCleanup: row.isCleanup,
-            steps: row.steps, errors: row.errors, created: row.created, started: row.started, finished: row.finished,
+            isCleanup: row.isCleanup, steps: row.steps, errors: row.errors, created: row.created, started: row.started, finished: row.finished,
             errorCode: row.errorCode, errorMessage: row.errorMessage,
-            parent: parent.flatMap { JobType.isSubsystem($0.subsystem) ? $0 : nil }, isCalled: row.isCalled)
+            parent: row.parent.flatMap { JobIdentity($0) }, isCalled: row.isCalled)
     }
 }
 

@@ -49,7 +49,7 @@ select gaia.fan_out(
 -- Lists a page of a job's upstream jobs, with their outputs. We report a dead-lettered job as discarded.
 select upstream_subsystem as subsystem, upstream_key as key,
     coalesce(job.state, (select 'discarded' from gaia.dead_letter_by_key(upstream_subsystem, upstream_key))) as state,
-    job.output, job.errors -> -1 ->> 'code' as code, job.errors -> -1 ->> 'message' as message, job.state is null as is_message
+    job.output, (gaia.last_error(job.errors)).code, (gaia.last_error(job.errors)).message, job.state is null as is_message
 from (
     select upstream_subsystem, upstream_key from gaia.dependency
     where subsystem = @subsystem and key = @key and (upstream_subsystem, upstream_key) >= (@first_subsystem, @first_key) and not is_call
@@ -68,8 +68,8 @@ with recursive earlier (subsystem, key) as (
     union
     select upstream_subsystem, upstream_key from earlier, gaia.pending_dependencies_of(earlier.subsystem || '/' || earlier.key)
 )
-select earlier.subsystem, earlier.key, coalesce(job.state, 'discarded') as state, null::text as output, job.errors -> -1 ->> 'code' as code,
-    job.errors -> -1 ->> 'message' as message, job.state is null as is_message
+select earlier.subsystem, earlier.key, coalesce(job.state, 'discarded') as state, null::text as output, (gaia.last_error(job.errors)).code,
+    (gaia.last_error(job.errors)).message, job.state is null as is_message
 from earlier left join gaia.job_by_key(earlier.subsystem, earlier.key) job on true
 where job.state in ('discarded', 'indeterminate', 'cancelled') and not gaia.is_not_needed(job.state, job.errors)
    or job.state is null and exists (select from gaia.dead_letter_by_key(earlier.subsystem, earlier.key))

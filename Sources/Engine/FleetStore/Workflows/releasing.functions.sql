@@ -51,7 +51,7 @@ end $$;
 
 -- Whether a job was skipped: it runs only after a failure, and nothing failed. We store that as 'cancelled' with the code 'not-needed'.
 create or replace function gaia.is_not_needed(state text, errors jsonb) returns boolean
-language sql immutable as $$ select state = 'cancelled' and errors -> -1 ->> 'code' is not distinct from 'not-needed' $$;
+language sql immutable as $$ select gaia.why_ended(state, errors) = 'not-needed' $$;
 
 -- Whether a job cannot go on without an operator. That is so if it is indeterminate, a dependency blocks it, or it waits only for children
 -- that need an operator. It is also so if another job is first in its group, and that one needs an operator or has failed and blocks it.
@@ -131,9 +131,7 @@ language sql stable as $$
             when dependent.is_waiting is not true then 'closed'
             when upstream.state = 'succeeded' or upstream.has_planned then 'met'
             when upstream.state = 'cancelled' then case when upstream.is_not_needed then 'not-needed' else 'cancelled' end
-            -- An operator has dropped the failed job, or has resolved it as discarded.
-            when upstream.state = 'discarded'
-                and not exists (select from gaia.discarded_by_key(dependency.upstream_subsystem, dependency.upstream_key)) then 'dropped'
+            when upstream.is_dropped then 'dropped'
             when upstream.state is null then coalesce(missing.verdict, 'waiting')
             when upstream.state = 'discarded' or gaia.needs_operator(dependency.upstream_subsystem, dependency.upstream_key) then 'blocked'
             else 'waiting' end,
@@ -151,7 +149,7 @@ language sql stable as $$
         from gaia.job_by_key(dependency.subsystem, dependency.key) job
     ) dependent on true
     left join lateral (
-        select state, waits_for = 'jobs' as is_waiting, gaia.is_not_needed(state, errors) as is_not_needed,
+        select state, is_dropped, waits_for = 'jobs' as is_waiting, gaia.is_not_needed(state, errors) as is_not_needed,
             waited_token >= dependency.plan_token as has_planned
         from gaia.job_by_key(dependency.upstream_subsystem, dependency.upstream_key)
     ) upstream on true

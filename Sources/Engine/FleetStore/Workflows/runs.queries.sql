@@ -55,20 +55,22 @@ left join lateral (
 ) summary on true;
 
 -- name: runJobs :many
--- null: producer, started, finished, error_code, error_message
+-- null: parent, started, finished, error_code, error_message
 -- Lists up to @oldest of the oldest jobs of a run, and then up to @newest of its @searched newest. Times are seconds since 1970.
 -- With @only_failures, we take only discarded and indeterminate jobs from the newest, those that ended first.
-select subsystem, key, type, gaia.state_in_run(job) as state, is_cleanup, is_called, producer, steps,
+select subsystem, key, type, gaia.state_in_run(job) as state, is_cleanup, is_called, parent_subsystem || '/' || parent_key as parent, steps,
     jsonb_array_length(errors) as errors, date_part('epoch', created_at) as created,
     date_part('epoch', case when gaia.has_begun(job) then started_at end) as started, date_part('epoch', finished_at) as finished,
-    error ->> 'code' as error_code, left(error ->> 'message', 500) as error_message
+    (error).code as error_code, left((error).message, 500) as error_message
 from (
     (select * from gaia.job where run = @run order by created_at, subsystem, key limit @oldest::int8)
     union all
     (select * from (select * from gaia.job where run = @run order by created_at desc, subsystem desc, key desc limit @searched) newest
         where not @only_failures::bool or state in ('discarded', 'indeterminate') and gaia.state_in_run(newest) = state
         order by case when @only_failures then finished_at else created_at end, subsystem, key limit @newest::int8)
-) job, lateral (select case when job.state <> 'succeeded' and errors -> -1 ->> 'kind' <> 'retried' then errors -> -1 end as error) latest;
+) job, lateral (
+    select case when job.state <> 'succeeded' and (gaia.last_error(errors)).kind <> 'retried' then gaia.last_error(errors) end as error
+) latest;
 
 -- name: sweepRun :count
 -- Takes the cancelled run that has waited longest for the leader, and cancels the next page of its jobs. Returns no row if none is due.

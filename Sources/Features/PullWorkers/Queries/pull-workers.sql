@@ -107,4 +107,4 @@ from gaia.live_pull_worker_by_id(@worker) live;
 
 -- name: pullLeft :count
 -- After `SQL.releaseWorker`: gives the jobs of a worker that has left to others. No row: it did not leave in this epoch.
-select gaia.rescue_pulled(id)::text from gaia.worker where id = @worker and epoch - 1 = @epoch and lease_until = gone_at;
+select gaia.rescue_pulled(id)::text from gaia.worker where id = @worker and epoch - 1 = @epoch and gone_reason = 'left';

@@ -32,8 +32,9 @@ where state <> 'gone';
 create or replace view gaia.free_pull_worker as
 select id, subsystems, types, held.jobs
 from gaia.live_pull_worker live,
-    lateral (select count(*) as jobs, max(priority) as priority from gaia.backlog where worker = live.id and epoch = live.epoch) held
-where status = 'ready' and held.jobs < slots and held.priority is distinct from 2000;
+    lateral (
+        select count(*) as jobs, bool_or(must_run_alone) as has_alone from gaia.backlog where worker = live.id and epoch = live.epoch) held
+where status = 'ready' and held.jobs < slots and held.has_alone is not true;
 
 -- The jobs that pull workers run. A statement must name one worker, or read the claims of all.
 create or replace view gaia.pull_claim as
@@ -229,7 +230,7 @@ begin
             null;
         elsif stored.subsystems <> '{}' then
             -- End the worker as if its lease had expired. The caller needs a new id: a worker that begins another epoch has not crashed.
-            update gaia.worker set epoch = epoch + 1, state = 'gone', gone_at = now(), lease_until = now() - interval '1 millisecond'
+            update gaia.worker set epoch = epoch + 1, state = 'gone', gone_at = now(), gone_reason = 'lost', lease_until = now()
             where id = stored.id;
             perform gaia.rescue_pulled(stored.id);
             stored := null;
@@ -241,7 +242,8 @@ begin
     if stored.id is null then
         perform gaia.make_room_for_worker(the_principal, workers_max);
         -- A process that was only cut off begins a new epoch in its old row. Then gaia.has_survived does not blame its jobs.
-        update gaia.worker set epoch = epoch + 1, state = case when drained then 'draining' else 'live' end, gone_at = null
+        update gaia.worker
+        set epoch = epoch + 1, state = case when drained then 'draining' else 'live' end, gone_at = null, gone_reason = null
         from gaia.pull_worker
         where id = previous and name = wanted.name and host = wanted.host and pull_worker.worker = worker.id and principal = the_principal
         returning worker.* into stored;

@@ -48,7 +48,7 @@ begin
         return null;
     end if;
     -- A session has left if it has ended its lease itself (`SQL.releaseWorker`), or now serves only other subsystems.
-    if was_session and (new.lease_until = new.gone_at or new.epoch = old.epoch) then
+    if was_session and (new.gone_reason = 'left' or new.epoch = old.epoch) then
         perform gaia.publish_session_event('session.left', old);
     elsif was_session then
         perform gaia.publish_session_event('session.lost', old);
@@ -205,10 +205,11 @@ declare
     hash constant pg_catalog.bytea := gaia.text_hash(row(entry.priority, task.lesson, needed, given_back_by)::text || (folded = '{}'));
     ready gaia.ready_task;
 begin
-    insert into gaia.ready_task (key, bucket, priority, lesson, capabilities, last_worker, subject, paths, prefixes, since, turn)
+    insert into gaia.ready_task (
+        key, bucket, priority, lesson, capabilities, last_worker, subject, paths, prefixes, since, turn, must_run_alone)
     values (
         entry.key, encode(substr(hash, 1, 16), 'hex')::uuid, entry.priority, task.lesson, needed, given_back_by, entry.subject, folded,
-        gaia.path_prefixes(folded), first_due, entry.turn)
+        gaia.path_prefixes(folded), first_due, entry.turn, entry.must_run_alone)
     returning * into ready;
     update gaia.task_cursor set since = ready.since, turn = ready.turn
     where bucket = ready.bucket and (since, turn) > (ready.since, ready.turn)
@@ -395,7 +396,7 @@ begin
             left join lateral (
                 select state, case
                     when not gaia.names_job(readable, type, subsystem) then '(hidden: it needs the grant read:' || type || ')'
-                    when state <> 'succeeded' then errors -> -1 ->> 'message'
+                    when state <> 'succeeded' then (gaia.last_error(errors)).message
                     when details_removed then '(retention has removed its output)' else gaia.summary_of(output) end as summary
                 from gaia.job where subsystem = upstream_subsystem and key = upstream_key limit 1
             ) upstream on true),
@@ -414,7 +415,7 @@ select task.key, lesson, title, priority, finished_at is not null as has_ended,
         when state = 'running' then 'running'
         else 'waiting' end as stage,
     coalesce(stuck.reason, case state when 'running' then (select name from gaia.worker where id = job.worker)
-        else errors -> -1 ->> 'message' end, '') as detail
+        else (gaia.last_error(errors)).message end, '') as detail
 from gaia.task
 join gaia.job on job.subsystem = 'session' and job.key = task.key
 cross join lateral (

@@ -13,7 +13,7 @@ language sql stable as $$
             select count(*)
             from jsonb_array_elements(job.errors) error
             where error ? 'lost' and not gaia.has_survived(
-                split_part(error ->> 'lost', '/', 1)::bigint, split_part(error ->> 'lost', '/', 2)::integer))) end)::smallint
+                (error -> 'lost' -> 'worker')::bigint, (error -> 'lost' -> 'epoch')::integer))) end)::smallint
 $$;
 
 -- Decides what happens to a running job whose worker was lost, and returns the changed row without storing it. Usually the job is 'queued'
@@ -38,7 +38,8 @@ begin
         job.errors := gaia.with_error(job.errors, gaia.error_of(
             job.subsystem, job.key, case when job.steps_started > 0 then 'step' else job.state end, job.attempt, job.worker)
             -- Record which worker and epoch were lost, so that gaia.crashes_of can check later whether that was a crash.
-            || jsonb_build_object('lost', job.worker || '/' || job.epoch) || gaia.claim_note(job.claimed_at, job.release));
+            || jsonb_build_object('lost', jsonb_build_object('worker', job.worker, 'epoch', job.epoch))
+            || gaia.claim_note(job.claimed_at, job.release));
     end if;
     if job.state = 'queued' then
         job.attempt := job.attempt - 1;
@@ -169,7 +170,7 @@ declare
     running text[];
 begin
     with taken as materialized (
-        select given.number, given.key, entry.worker, entry.epoch, entry.type, entry.priority
+        select given.number, given.key, entry.worker, entry.epoch, entry.type, entry.must_run_alone
         from unnest(keys) with ordinality as given (key, number), gaia.backlog_by_key(the_subsystem, given.key) entry
         where entry.state = 'taken'
     ), owners as materialized (
@@ -192,8 +193,7 @@ begin
             finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at) = (
                 select * from gaia.claim_of(
                     job, locked.worker, locked.epoch, lowest_token, locked.attempts_max, locked.repeatable)),
-            -- The backlog gives this priority to a job that must run alone: see gaia.backlog_priority.
-            alone = locked.priority = 2000, waits_for = null, release = (select release from gaia.worker where id = locked.worker)
+            alone = locked.must_run_alone, waits_for = null, release = (select release from gaia.worker where id = locked.worker)
         from locked
         where job.ctid = locked.row_id and not locked.is_own
         returning locked.number, job.key, job.state

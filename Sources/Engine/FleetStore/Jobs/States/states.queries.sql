@@ -30,23 +30,22 @@ returning subsystem, key, token, finished_at, gaia.result_error(errors)::text as
 
 -- name: claim :many
 -- null: @reply_tos[], @correlation_ids[], @subjects[], @traceparents[], @producers[], @backoffs[], @published_ats[], @deadlines_ms[]
--- null: @runs[], deadline_ms, error, wait_us, revisions, undo_reason
+-- null: @runs[], @lost_tokens[], deadline_ms, error, wait_us, revisions, undo_reason
 -- Claims each job that is new, or that can start and need not wait in the backlog. A job that must not run, such as a cancelled one, is
 -- ended and returned with its final state. A job that we cannot claim is not returned, and the worker asks `SQL.classify` why. That needs
 -- a second statement, because this one cannot see changes that were committed after it began.
--- If the answer to a claim was lost, the worker claims the job again, and names the first claim in @unanswered. No other job that runs in
+-- If the answer to a claim was lost, the worker claims the job again, and names the first claim in @lost_tokens. No other job that runs in
 -- this epoch is claimed again. Otherwise a delayed copy of this statement could take a job away from an attempt that has started since.
--- @unanswered: the claims whose answer was lost, as TOKEN/SUBSYSTEM/KEY.
 with arrived as (
     select given.*, exists (select from gaia.cancellation_by_key(given.subsystem, given.key))
         or gaia.run_cancel_reason(given.run, false) is not null as is_cancelled
     from unnest(
         @subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @reply_tos::text[], @correlation_ids::text[],
         @subjects::text[], @traceparents::text[], @producers::text[], @attempts_max::int4[], @repeatable::bool[], @backoffs::text[],
-        @published_ats::timestamptz[], @deadlines_ms::int8[], @runs::text[]
+        @published_ats::timestamptz[], @deadlines_ms::int8[], @runs::text[], @lost_tokens::int8[]
     ) as given (
         subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
-        published_at, deadline_ms, run)
+        published_at, deadline_ms, run, lost_token)
 ), taken as (
     insert into gaia.job (
         subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff, run,
@@ -64,7 +63,7 @@ with arrived as (
     from arrived, lateral (select case when not is_cancelled then now() + gaia.from_ms(deadline_ms) end as deadline_at) timing
     where exists (select from gaia.worker where id = @worker and epoch = @epoch and state <> 'gone')
       -- Skip paused jobs, since the worker may not know of the pause yet. A batch that repeats lost claims ignores all pauses.
-      and (not (select exists (select from gaia.pause)) or @unanswered::text[] <> '{}'
+      and (not (select exists (select from gaia.pause)) or exists (select from arrived where lost_token is not null)
         or not exists (select from gaia.pause where scope in ('*', arrived.subsystem, arrived.type)))
     order by subsystem, key
     on conflict (subsystem, key) do update
@@ -74,7 +73,7 @@ with arrived as (
         release = excluded.release, alone = false, waits_for = null
     where job.type = excluded.type and job.payload_hash = excluded.payload_hash
       and (job.state = 'running' and job.worker = @worker and job.epoch = @epoch
-          and job.token || '/' || job.subsystem || '/' || job.key = any (@unanswered::text[])
+          and (job.subsystem, job.key, job.token) in (select subsystem, key, lost_token from arrived)
         or gaia.is_takeable(job)
           -- Skip a job that has changed since this statement began. `job` is its newest version, but we would compare it with old
           -- versions of the workers and cancellations. The next claim gets the job.
