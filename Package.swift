@@ -89,6 +89,7 @@ func usersService(_ name: String, at path: String) -> Target {
 }
 
 let api = Group(name: "API")
+let text = Group(name: "Text")
 let drivers = Group(name: "Drivers")
 let engine = Group(name: "Engine")
 let web = Group(name: "Web")
@@ -129,7 +130,7 @@ let process: [Target.Dependency] = [
 let feature: [Target.Dependency] =
     process + hummingbird + [
         "FleetHost", "FleetConfiguration", "FleetDispatcher", "FleetObservability", "FleetWeb", "FleetPages",
-        "FleetStatus", arguments,
+        "FleetMCP", "FleetOperations", "FleetStatus", arguments,
     ]
 
 /// The features and their tests. Each feature is also in `Sources/Features/AllFeatures`.
@@ -224,6 +225,11 @@ let package = Package(
     targets: [
         .plugin(name: "EmbedText", capability: .buildTool(), exclude: ["embed"]),
 
+        // MARK: Text: plain Swift that both drivers and handlers use.
+
+        text.library("DurationText"),
+        text.library("JSONText"),
+
         // MARK: Drivers: servers, browsers, files and processes. None knows what a job is.
 
         drivers.system("CRabbitMQ", "librabbitmq", "librabbitmq-dev"),
@@ -235,8 +241,6 @@ let package = Package(
         drivers.c("CLinux", defines: ["_GNU_SOURCE"]),
         drivers.library("Credentials"),
         drivers.library("Digests", ["CCrypto"]),
-        drivers.library("DurationText"),
-        drivers.library("JSONText"),
         drivers.library("TextEncodings"),
         drivers.library("SystemThreads", ["CLinux", "DurationText", deque]),
         drivers.library("Spawning", ["CLinux", "SystemThreads"]),
@@ -265,7 +269,9 @@ let package = Package(
 
         // MARK: Engine: jobs, queues, the ledger, workers and dispatchers.
 
-        engine.library("FleetModel", ["DurationText", "JSONText", "SystemThreads"]),
+        // What a handler needs. It must not depend on a driver.
+        engine.library("FleetJobs", ["DurationText", "JSONText"]),
+        engine.library("FleetModel", ["FleetJobs", "SystemThreads"]),
         engine.library("FleetObservability", ["FleetModel", "SystemThreads", coreMetrics, tracing, log]),
         engine.library("FleetBroker", ["FleetModel", "AMQPClient", log]),
         // Separate, so that a client builds without metrics.
@@ -499,16 +505,22 @@ let package = Package(
             "GAIAFleetTestingTests",
             ["GAIAFleetTesting", "GAIAFleetClient", "FleetModel", "FleetStore", "FleetTestKit", "TestSupport"]),
 
-        // MARK: Host: what features plug into.
+        // MARK: Host: what features plug into, and the operations that they and the commands share.
 
+        host.library("FleetMCP", ["FleetModel", log]),
         host.library(
             "FleetHost",
-            process + [
-                "FleetPages", "FleetStatus", "FleetConfiguration", "FleetDispatcher", "FleetHTTP",
-                "GAIAFleetClient", "GAIAFleetMonitoring", "FleetObservability", "FleetWeb",
-                "FleetProfiler", "FleetWorker", "FleetDoctor",
-                "CurlClient", "Digests", arguments,
-            ] + hummingbird),
+            process + hummingbird + [
+                "FleetConfiguration", "FleetDispatcher", "FleetHTTP", "FleetMCP", "FleetObservability", "FleetPages",
+                "FleetProfiler", "FleetStatus", "FleetWeb", "FleetWorker", arguments,
+            ]),
+        host.library(
+            "FleetOperations",
+            process + hummingbird + [
+                "CurlClient", "Digests", "FleetConfiguration", "FleetDispatcher", "FleetDoctor", "FleetHost",
+                "FleetPages",
+                "FleetStatus", "FleetWeb", "GAIAFleetClient",
+            ]),
 
         host.tests("FleetHostTests", ["AllFeatures", "FleetHost", "WebTestKit"]),
 
@@ -539,7 +551,8 @@ let package = Package(
             "gaia-lab",
             process + [
                 "AllFeatures", "FleetHost", "FleetCommands", "FleetConfiguration", "FleetWorker", "FleetStack",
-                "FleetChaos", "FleetLab", "FleetDoctor", "APISubsystem", "FleetWeb", "FleetHTTP", arguments,
+                "FleetChaos", "FleetLab", "FleetDoctor", "FleetOperations", "APISubsystem", "FleetWeb", "FleetHTTP",
+                arguments,
             ], linkerSettings: deployed),
 
         lab.tests("FleetStackTests", ["FleetStack", "LabTestKit", "TestSupport"]),
@@ -554,7 +567,7 @@ let package = Package(
             process + [
                 "FleetConfiguration", "FleetWorker", "FleetDispatcher", "FleetWeb", "FleetObservability", "FleetDoctor",
                 "FleetStatus", "FleetPages", "FleetProfiler", "ProcessSubsystem", "CurlClient", arguments,
-                metrics, "GAIAFleetClient", "GAIAFleetMonitoring", "FleetHost",
+                metrics, "GAIAFleetClient", "GAIAFleetMonitoring", "FleetHost", "FleetOperations",
             ]),
         // What is deployed.
         programs.executable(
@@ -619,7 +632,9 @@ let package = Package(
 // with optimization, which pays off only for many thousands of worlds.
 var optimized = ["JSONText"]
 if Context.environment["GAIA_OPTIMIZE_SIMULATION"] != nil {
-    optimized += ["FleetModel", "FleetCoordination", "FleetWorker", "FleetDispatcher", "FleetSimulationTests"]
+    optimized += [
+        "FleetJobs", "FleetModel", "FleetCoordination", "FleetWorker", "FleetDispatcher", "FleetSimulationTests",
+    ]
 }
 for target in package.targets where optimized.contains(target.name) {
     target.swiftSettings?.append(.unsafeFlags(["-O"], .when(configuration: .debug)))

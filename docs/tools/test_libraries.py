@@ -47,7 +47,8 @@ def named(column: int) -> set[Name]:
 def swift_names() -> set[Name]:
     """The sources are formatted, so a type begins in the first column, and its members are indented once."""
     names = set()
-    for path in [*ROOT.glob("Sources/API/**/*.swift"), *ROOT.glob("Sources/Engine/FleetModel/**/*.swift")]:
+    folders = ["API", "Engine/FleetJobs", "Engine/FleetModel"]
+    for path in [path for folder in folders for path in ROOT.glob(f"Sources/{folder}/**/*.swift")]:
         text = re.sub(r"(?m)^ *//.*\n", "", path.read_text())
         types = r"(?ms)^(public |)(?:final )?(struct|class|enum|actor|protocol|extension) (\w+)[^{]*\{\n(.*?)^\}"
         for access, kind, owner, body in re.findall(types, text):

@@ -7,7 +7,7 @@ package struct JobCheck: Sendable {
     private let refusedSubsystems: [String: String]
     private var own: [JobType: (definition: JobDefinition, schema: String)] = [:]
     /// The types that workers describe differently from this program, or that it does not have.
-    private var foreign: [JobType: (text: String, schema: PayloadSchema)] = [:]
+    private var foreign: [JobType: (text: String, schema: PayloadValidator)] = [:]
 
     /// - Parameter subsystems: each with the reason why its jobs are refused.
     package init(refusing subsystems: [String: String] = [:]) { refusedSubsystems = subsystems }
@@ -26,7 +26,7 @@ package struct JobCheck: Sendable {
         foreign = [:]
         for record in types where own[record.type]?.schema != record.schema {
             let kept = before[record.type].flatMap { $0.text == record.schema ? $0 : nil }
-            foreign[record.type] = kept ?? (record.schema, PayloadSchema(record.schema))
+            foreign[record.type] = kept ?? (record.schema, PayloadValidator(record.schema))
         }
     }
 
@@ -39,7 +39,7 @@ package struct JobCheck: Sendable {
     package func refusals(
         of documents: [JobDocument], roots: () async -> [RootRecord], schemas: (JobType) async -> [String]
     ) async -> [String?] {
-        var releases: [JobType: [PayloadSchema]] = [:]
+        var releases: [JobType: [PayloadValidator]] = [:]
         let needsRoots = documents.contains { own[$0.job.type]?.definition.hasRootParameters == true }
         let limited = needsRoots ? await roots().filter { !$0.unsupported.isEmpty } : []
         var refusals: [String?] = []
@@ -49,7 +49,7 @@ package struct JobCheck: Sendable {
             if refusal == nil, let flaw = flaw(in: document) {
                 if releases[type] == nil {
                     let used = foreign[type]?.text ?? own[type]?.schema
-                    releases[type] = await schemas(type).filter { $0 != used }.map { PayloadSchema($0) }
+                    releases[type] = await schemas(type).filter { $0 != used }.map { PayloadValidator($0) }
                 }
                 if releases[type]?.contains(where: { $0.flaw(in: payload) == nil }) != true {
                     refusal = "the payload is not valid for \(type): \(flaw)"

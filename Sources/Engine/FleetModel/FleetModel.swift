@@ -1,28 +1,17 @@
-@_exported import DurationText
+@_exported import FleetJobs
 
 /// # FleetModel
 ///
-/// Everything you need to write a job: its parameters, its handler, and what the handler can return or throw.
+/// What the processes of a fleet share, but a handler does not need. It exports `FleetJobs`, so one import gives you both. Like that
+/// module, it knows neither the broker nor the database.
 ///
-/// This module does no I/O. It does not know the broker or the database, so you can test handlers without them.
-///
-/// ```
-///  JobParameters ──decode──▶ JobDefinition ──run──▶ Outcome ──▶ JobResult
-///   (Codable, a type name)    (handler, retry)       (succeeded, failed, …)   (published)
-/// ```
-///
-/// Start with ``JobParameters`` and ``JobDefinition``. A handler gets a ``JobContext``. To say why an attempt failed, it throws a
-/// ``JobFailure``.
-///
-/// ``JobState`` lists the states of a job:
-///
-/// ```
-///  scheduled ─▶ queued ─▶ running ─▶ succeeded
-///                 ▲          ├─────▶ discarded      failed for good: a permanent error, or no attempts left
-///                 │          ├─────▶ cancelled
-///                 │          ├─────▶ indeterminate  interrupted, and not safe to repeat
-///                 └ retrying ◀┘
-/// ```
+/// | folder | what it has |
+/// |---|---|
+/// | `Messages` | what producers, workers and dispatchers tell each other besides jobs and results |
+/// | `Settings` | how a part of the fleet declares its settings |
+/// | `Tasks` | waking, repeating and cleaning up long-running tasks |
+/// | `Text` | text for terminals, shells and URLs |
+/// | `Types` | what the fleet knows about job types and subsystems, and the checks of a payload without its handler |
 package enum FleetModel {
     /// The version, as shown by `gaia --version` and reported to the broker and the database.
     package static let version = "0.1.0"

@@ -87,7 +87,7 @@ extension Worker {
         guard let own else { return untilTaken }
         // What cannot be read here proves nothing, so the other release decides.
         guard let value = try? RawJSON(payload) else { return configuration.park }
-        func admits(_ schema: String) -> Bool { PayloadSchema(schema).flaw(in: value) == nil }
+        func admits(_ schema: String) -> Bool { PayloadValidator(schema).flaw(in: value) == nil }
         let fitting = others.filter { admits($0.schema) }
         if fitting.isEmpty { return nil }
         // If the worker's own schema allows the payload too, the other release may reject it for the same reason.

@@ -2,6 +2,7 @@ import FleetConfiguration
 import FleetDoctor
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetPages
 import FleetWeb
 

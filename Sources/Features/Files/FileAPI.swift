@@ -124,10 +124,10 @@ final class FileAPI: WebPartWithPages {
 extension RouteDescription {
     private static let files = APITag("files", "Get and put the files that jobs use.")
     private static let filePath: APIMembers = [
-        "path": APISchema.string("`ROOT:PATH`. Its slashes need no encoding.", pattern: "^[a-z0-9-]{1,40}:")
+        "path": JSONSchema.string("`ROOT:PATH`. Its slashes need no encoding.", pattern: "^[a-z0-9-]{1,40}:")
             .examples("data:reports/may.csv")
     ]
-    private static let refusal: APISchema =
+    private static let refusal: JSONSchema =
         "`root_missing`, `root_differs` or `root_local`: `gaia web` does not have the workers' root. `file_refused`: the path is a directory, for example."
 
     fileprivate static let getFile = RouteDescription(

@@ -1,3 +1,4 @@
+import FleetOperations
 import FleetWeb
 import NIOCore
 import Synchronization

@@ -1,3 +1,4 @@
+import FleetModel
 import FleetWeb
 
 extension APITag {
@@ -5,9 +6,9 @@ extension APITag {
         "registry", "Register and find the instances of services; see docs/how-to/registry.md.")
 }
 
-extension APISchema {
-    static let serviceName = APISchema.string(pattern: "^[a-z][a-z0-9-]{0,62}$").examples("chat")
-    static let serviceInstance = APISchema.body(
+extension JSONSchema {
+    static let serviceName = JSONSchema.string(pattern: "^[a-z][a-z0-9-]{0,62}$").examples("chat")
+    static let serviceInstance = JSONSchema.body(
         required: [
             "address": .string().with("anyOf", json: #"[{"format": "ipv4"}, {"format": "ipv6"}]"#),
             "port": .integer(in: 1...65_535),
@@ -19,7 +20,7 @@ extension APISchema {
                 "propertyNames", json: #"{"type": "string", "pattern": "^[^\\u0000]*$"}"#),
         ]
     ).with("examples", json: #"[{"address": "10.1.0.7", "port": 8000, "metadata": {"zone": "a"}}]"#).named("Instance")
-    static let registeredService = APISchema.object(required: [
+    static let registeredService = JSONSchema.object(required: [
         "name": .string(),
         "instances": .array(
             of: .object(required: [
@@ -38,7 +39,7 @@ extension RouteDescription {
     ]
     private static let knownTag: APIMembers = ["If-None-Match": .string("The last `ETag` that you got.")]
     private static let newTag: APIMembers = ["ETag": .string("Changes with the content, but not with a heartbeat.")]
-    private static let notAllowed: APISchema = "The token, the service's name, the address or the port is not allowed."
+    private static let notAllowed: JSONSchema = "The token, the service's name, the address or the port is not allowed."
 
     static let listServices = RouteDescription(
         "listServices", .registry, "List or watch all services.", query: watchWait, headers: knownTag,

@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetStore
 import FleetWeb
 import HTTPTypes

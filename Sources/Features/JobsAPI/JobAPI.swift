@@ -3,6 +3,7 @@ import FleetBroker
 import FleetDispatcher
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetPages
 import FleetStatus
 import FleetStore

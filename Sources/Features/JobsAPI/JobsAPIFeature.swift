@@ -1,4 +1,5 @@
 import FleetHost
+import FleetOperations
 import FleetWeb
 
 /// Jobs and schedules over HTTP.

@@ -3,6 +3,7 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetObservability
+import FleetOperations
 import FleetStore
 import FleetWeb
 import HTTPTypes

@@ -1,6 +1,7 @@
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetStore
 import FleetWeb
 import Foundation
@@ -157,7 +158,7 @@ extension HTTPCall {
 
     /// Unknown members are an error: a misspelt filter would otherwise find too much.
     fileprivate func decode<Body: Decodable>(_ schema: JSONSchema) throws -> Body {
-        if case .members(let known, _, _, _) = schema { _ = try fields(of: "the body", known: known.keys.sorted()) }
+        if let known = schema.properties { _ = try fields(of: "the body", known: known.keys.sorted()) }
         let value = try PayloadCoding.decode(Body.self, from: body)
         if let user = (value as? StoreParameters)?.user ?? (value as? SearchParameters)?.user {
             try caller.require(person: user)

@@ -1,3 +1,4 @@
+import FleetModel
 import FleetWeb
 
 extension APITag {
@@ -5,11 +6,11 @@ extension APITag {
 }
 
 /// The bodies are the parameters of the job types. The notes add the rules that their schemas cannot express.
-extension APISchema {
-    static let memoryName = APISchema.line("At most 200 bytes.", length: 1...200).named("MemoryName")
-    static let memoryTags = APISchema.array(
+extension JSONSchema {
+    static let memoryName = JSONSchema.line("At most 200 bytes.", length: 1...200).named("MemoryName")
+    static let memoryTags = JSONSchema.array(
         of: .string(length: 1...200, pattern: #"^[^\u0000-\u001f\u007f,]*$"#), count: 0...32)
-    static let memory = APISchema.of(
+    static let memory = JSONSchema.of(
         Memory.self,
         [
             "metadata": .object(), "ended_at": "When it was replaced.",
@@ -22,7 +23,7 @@ extension APISchema {
         ]
     ).named("Memory")
 
-    static let newMemory = APISchema.of(
+    static let newMemory = JSONSchema.of(
         StoreParameters.schema,
         [
             "user": .memoryName,
@@ -37,7 +38,7 @@ extension APISchema {
         "examples", json: #"[{"user": "mina", "content": "Mixes up numerator and denominator", "tags": ["fractions"]}]"#
     ).named("NewMemory")
 
-    static let memoryChange = APISchema.of(
+    static let memoryChange = JSONSchema.of(
         MemoryChange.schema,
         [
             "content": .string(
@@ -48,7 +49,7 @@ extension APISchema {
     ).closed.acceptingNull.described("An absent member keeps its value. An empty `session` or `source` removes it.")
         .named("MemoryChange")
 
-    static let memorySearch = APISchema.of(
+    static let memorySearch = JSONSchema.of(
         SearchParameters.schema,
         [
             "user": .memoryName,

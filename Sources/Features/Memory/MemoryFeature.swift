@@ -4,6 +4,7 @@ import CoreMetrics
 import FleetConfiguration
 import FleetDispatcher
 import FleetHost
+import FleetMCP
 import FleetModel
 import FleetStore
 import FleetWeb

@@ -1,4 +1,5 @@
 import FleetHost
+import FleetMCP
 import FleetModel
 import FleetWeb
 

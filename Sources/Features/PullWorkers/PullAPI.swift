@@ -1,6 +1,7 @@
 import FleetHost
 import FleetModel
 import FleetObservability
+import FleetOperations
 import FleetStore
 import FleetWeb
 import FleetWorker
@@ -254,7 +255,7 @@ final class PullAPI: WebPart {
                 enqueuedOn: $1.enqueuedOn())
         }
         let next = try body.json("claim").map {
-            try DocumentFields($0, of: "'claim'", known: APISchema.nextClaim.memberNames).request(by: caller)
+            try DocumentFields($0, of: "'claim'", known: JSONSchema.nextClaim.memberNames).request(by: caller)
         }
         if next == nil, call.wait != nil { throw Problem.badRequest("'wait' needs the member 'claim' in the body") }
         let shared = next.flatMap { claims.isOnlyBuiltIn($0.caller.credential) ? nil : $0 }

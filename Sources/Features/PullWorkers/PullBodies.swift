@@ -6,7 +6,7 @@ import FleetWeb
 package enum PullVerb: String, Sendable, CaseIterable {
     case renew, claim, progress, complete, fail, snooze, suspend, release, leave
 
-    var body: APISchema {
+    var body: JSONSchema {
         switch self {
         case .renew: .renewRequest
         case .claim: .claimRequest
@@ -20,7 +20,7 @@ package enum PullVerb: String, Sendable, CaseIterable {
     }
 
     /// Each job in its body. Nil if it has none.
-    var job: APISchema? {
+    var job: JSONSchema? {
         switch self {
         case .progress: .progressJob
         case .complete: .completedJob
@@ -210,7 +210,7 @@ extension PullProfile {
     ///
     /// - Parameter credential: has the subsystems, if the body names none.
     init(_ json: RawJSON, _ credential: PullCredential) throws {
-        let body = try DocumentFields(json, of: "a registration", known: APISchema.workerProfile.memberNames)
+        let body = try DocumentFields(json, of: "a registration", known: JSONSchema.workerProfile.memberNames)
         let name = try body.required("name", body.name)
         let types = try body.list("types")?.map { try TypeEntry($0) }
         let typed = types?.map { String($0.name.prefix { $0 != "." }) }
@@ -238,7 +238,7 @@ extension PullProfile {
         zone = try body.name("zone") ?? zone
         previous = try body.integer("previous", 1...1 << 53).map { Int64($0) }
         hours = try (body.list("hours") ?? []).map { json in
-            let entry = try DocumentFields(json, of: "an entry of 'hours'", known: APISchema.lessonHours.memberNames)
+            let entry = try DocumentFields(json, of: "an entry of 'hours'", known: JSONSchema.lessonHours.memberNames)
             return try Hours(
                 lesson: entry.required("lesson", entry.name), from: entry.time("from"), to: entry.time("to"))
         }
@@ -249,7 +249,7 @@ extension PullProfile.TypeEntry {
     /// Reads an entry of `types`.
     fileprivate init(_ json: RawJSON) throws {
         let entry = try DocumentFields(
-            json, of: "an entry of 'types'", known: APISchema.workerType.memberNames)
+            json, of: "an entry of 'types'", known: JSONSchema.workerType.memberNames)
         let name = try entry.required("name") { try entry.string($0) }
         do { self.init(try JobType(validating: name).name) } catch { throw InvalidJobDocument("'types': \(error)") }
         schema = entry.json("schema") ?? schema

@@ -8,34 +8,36 @@ extension APITag {
 }
 
 /// The JSON of the pull protocol. A body can have only the members that its schema names.
-extension APISchema {
+extension JSONSchema {
     // MARK: Members
 
-    static let workerName = APISchema.line(length: 1...100).named("Name")
-    static let epoch = APISchema.integer("From the registration.", in: 1...Int(Int32.max)).named("Epoch")
-    static let fencingToken = APISchema.integer("From the claim. It rises with each claim of the job.", in: 1...1 << 53)
-        .named("FencingToken")
-    static let stepName = APISchema.string("At most 200 bytes.", length: 1...200, pattern: #"^[^\x00-\x1f\x7f/]+$"#)
+    static let workerName = JSONSchema.line(length: 1...100).named("Name")
+    static let epoch = JSONSchema.integer("From the registration.", in: 1...Int(Int32.max)).named("Epoch")
+    static let fencingToken = JSONSchema.integer(
+        "From the claim. It rises with each claim of the job.", in: 1...1 << 53
+    )
+    .named("FencingToken")
+    static let stepName = JSONSchema.string("At most 200 bytes.", length: 1...200, pattern: #"^[^\x00-\x1f\x7f/]+$"#)
         .named("StepName")
-    package static let jobID = APISchema.string("`SUBSYSTEM/KEY`, from the claim.", format: "job-id").named("JobID")
-    package static let workerStatus = APISchema.choice(
+    package static let jobID = JSONSchema.string("`SUBSYSTEM/KEY`, from the claim.", format: "job-id").named("JobID")
+    package static let workerStatus = JSONSchema.choice(
         ["ready", "busy", "waiting", "draining"],
         "A `busy` worker gets no jobs. `waiting`, only in lists: a job of it waits for a person. `draining`: finish your jobs and leave."
     ).named("WorkerStatus")
-    package static let lessonHours = APISchema.body(
+    package static let lessonHours = JSONSchema.body(
         "The hours of the day when a session prefers a lesson. They can cross midnight.",
         required: [
             "lesson": .workerName, "from": .string(length: 0...5, pattern: "^([01][0-9]|2[0-3]):[0-5][0-9]$"),
             "to": .string(length: 0...5, pattern: "^([01][0-9]|2[0-3]):[0-5][0-9]$"),
         ]
     ).named("Hours")
-    static let useNumber = APISchema.integer(
+    static let useNumber = JSONSchema.integer(
         "Send a higher number each time that a claim takes this name again, and the same number to give it back. The default is 1.",
         in: 1...1_000_000_000_000)
-    static let usedLimit = APISchema.string(
+    static let usedLimit = JSONSchema.string(
         "The name of a limit, not a pattern. In `snooze` and `fail`, the job waits until it has room.", length: 1...200)
-    static let units = APISchema.integer("Units of the limit's rate. The default is 1.", in: 1...1_000_000_000_000)
-    static let logLines = APISchema.array(
+    static let units = JSONSchema.integer("Units of the limit's rate. The default is 1.", in: 1...1_000_000_000_000)
+    static let logLines = JSONSchema.array(
         of: .anyOf([
             .string(),
             .body(
@@ -49,18 +51,18 @@ extension APISchema {
         ]),
         "New lines for the job's log. A line is cut to 2,000 bytes. An attempt keeps its first 200 and its last 300 lines."
     )
-    static let logOffset = APISchema.integer(
+    static let logOffset = JSONSchema.integer(
         "Only with `log`: how many lines this claim has logged before these. With it, a repeated request stores no line twice.",
         in: 0...1_000_000_000)
-    static let enqueuedOn = APISchema.string(
+    static let enqueuedOn = JSONSchema.string(
         "From the last answer to `enqueue` in this attempt. With it, a failover cannot lose the attempt's children unnoticed.",
         length: 1...100)
-    static let note = APISchema.string(
+    static let note = JSONSchema.string(
         "A text for people, and for the next session that gets the task. It is cut after 2,000 characters.")
 
     // MARK: Requests of workers
 
-    static let workerType = APISchema.body(
+    static let workerType = JSONSchema.body(
         required: ["name": .string(length: 0...120, pattern: #"^[a-z][a-z0-9-]*(\.[a-z][a-z0-9-]*)*\.v[0-9]+$"#)],
         optional: [
             "schema": .object("The JSON Schema of its payload, at most 32,768 bytes."),
@@ -73,7 +75,7 @@ extension APISchema {
         ]
     ).named("WorkerType")
 
-    static let workerProfile = APISchema.body(
+    static let workerProfile = JSONSchema.body(
         required: ["name": .workerName.described("Unique among live pull workers."), "host": .workerName],
         optional: [
             "subsystems": .array(
@@ -97,7 +99,7 @@ extension APISchema {
         ]
     ).named("Profile")
 
-    static let renewRequest = APISchema.body(
+    static let renewRequest = JSONSchema.body(
         required: ["epoch": .epoch],
         optional: [
             "busy_for_ms": .integer("Get no new jobs for this time. 0 ends it.", in: PullLimit.milliseconds),
@@ -107,33 +109,33 @@ extension APISchema {
         ]
     ).named("RenewRequest")
 
-    static let claimRequest = APISchema.body(
+    static let claimRequest = JSONSchema.body(
         required: [
             "epoch": .epoch,
             "request": .workerName.described("A new id for each claim. A repeat with the same id gets the same jobs."),
         ], optional: ["max": .integer("At most the worker's slots. The default is 1.", in: 1...100)]
     ).named("ClaimRequest")
 
-    static let nextClaim = APISchema.body(
+    static let nextClaim = JSONSchema.body(
         "Claims jobs after the outcomes are written, like the request `claim`. If the claim is refused, the outcomes stay written.",
         required: ["request": .workerName], optional: ["max": .integer(in: 1...100)]
     ).named("NextClaim")
 
-    static let leaveRequest = APISchema.body(required: ["epoch": .epoch]).named("LeaveRequest")
+    static let leaveRequest = JSONSchema.body(required: ["epoch": .epoch]).named("LeaveRequest")
 
     /// What each job in a request has.
-    private static let claimed = APISchema.body(
+    private static let claimed = JSONSchema.body(
         required: ["id": .jobID, "token": .fencingToken], optional: ["log": .logLines, "log_offset": .logOffset])
-    static let progressJob = APISchema.claimed.adding(optional: [
+    static let progressJob = JSONSchema.claimed.adding(optional: [
         "fraction": .number(in: 0...1), "note": .note,
         "question": .string(
             "Only for a task: ask a person. Until the answer, the claim does not expire. A repeat asks nothing new, another text replaces an open question, and an empty one withdraws it."
         ),
     ]).acceptingNull
-    static let completedJob = APISchema.claimed.adding(optional: [
+    static let completedJob = JSONSchema.claimed.adding(optional: [
         "output": .any("Any JSON, at most `limits.output_bytes`."), "enqueued_on": .enqueuedOn,
     ]).acceptingNull
-    static let failedJob = APISchema.claimed.adding(
+    static let failedJob = JSONSchema.claimed.adding(
         required: ["message": .string()],
         optional: [
             "code": .string("A short, stable code to group failures by. It is cut to 200 characters."),
@@ -144,13 +146,13 @@ extension APISchema {
             "retry_after_ms": .integer("For `throttled`.", in: PullLimit.milliseconds), "enqueued_on": .enqueuedOn,
         ]
     ).acceptingNull
-    static let snoozedJob = APISchema.claimed.adding(optional: [
+    static let snoozedJob = JSONSchema.claimed.adding(optional: [
         "limit": .usedLimit, "units": .units,
         "for_ms": .integer(
             "Give this or `limit`. The pause is at least a second and a tenth of the job's age, and at most a day.",
             in: PullLimit.milliseconds), "note": .note,
     ]).acceptingNull
-    static let releasedJob = APISchema.claimed.adding(optional: ["note": .note]).acceptingNull
+    static let releasedJob = JSONSchema.claimed.adding(optional: ["note": .note]).acceptingNull
 
     static let progressRequest = request(about: .progressJob).named("ProgressRequest")
     static let completeRequest = request(about: .completedJob, canClaim: true).named("CompleteRequest")
@@ -158,19 +160,19 @@ extension APISchema {
     static let snoozeRequest = request(about: .snoozedJob, canClaim: true).named("SnoozeRequest")
     static let releaseRequest = request(about: .releasedJob, canClaim: true).named("ReleaseRequest")
 
-    private static func request(about job: APISchema, canClaim: Bool = false) -> APISchema {
-        let jobs = APISchema.array(of: job, "Each job once.", count: 0...PullLimit.jobs.upperBound)
+    private static func request(about job: JSONSchema, canClaim: Bool = false) -> JSONSchema {
+        let jobs = JSONSchema.array(of: job, "Each job once.", count: 0...PullLimit.jobs.upperBound)
         return .body(required: ["epoch": .epoch, "jobs": jobs], optional: canClaim ? ["claim": .nextClaim] : [:])
     }
 
     // MARK: Requests of running jobs
 
-    static let fenced = APISchema.body(required: ["epoch": .epoch, "id": .jobID, "token": .fencingToken])
-    static let upstreamRequest = APISchema.fenced.adding(optional: [
+    static let fenced = JSONSchema.body(required: ["epoch": .epoch, "id": .jobID, "token": .fencingToken])
+    static let upstreamRequest = JSONSchema.fenced.adding(optional: [
         "job": .jobID, "from": .jobID,
         "failed": .boolean("Asks for the jobs that have failed before this job, however far up: at most 1,000."),
     ])
-    static let enqueueRequest = APISchema.fenced.adding(
+    static let enqueueRequest = JSONSchema.fenced.adding(
         required: [
             "jobs": .array(
                 of: .object(
@@ -182,19 +184,19 @@ extension APISchema {
             "after": .array(of: .any(), "What each child waits for, as in a job."), "before": .jobID,
             "always": .boolean(), "on_failure": .boolean(), "enqueued_on": .enqueuedOn,
         ])
-    static let lockRequest = APISchema.fenced.adding(
+    static let lockRequest = JSONSchema.fenced.adding(
         required: ["name": .string(length: 1...200)], optional: ["use": .useNumber]
     ).acceptingNull
-    static let spendRequest = APISchema.fenced.adding(
+    static let spendRequest = JSONSchema.fenced.adding(
         required: ["name": .usedLimit.orNull], optional: ["units": .units]
     ).acceptingNull
-    static let permitRequest = APISchema.fenced.adding(
+    static let permitRequest = JSONSchema.fenced.adding(
         required: ["name": .usedLimit.orNull], optional: ["use": .useNumber]
     ).acceptingNull
 
     // MARK: Answers
 
-    static let stepResult = APISchema.object(
+    static let stepResult = JSONSchema.object(
         required: [
             "state": .choice([
                 "succeeded", "started", "forgotten", "waiting", "timed-out", "failed", "cancelled", "erased",
@@ -212,7 +214,7 @@ extension APISchema {
         ]
     ).named("StepResult")
 
-    static let claimedJob = APISchema.object(
+    static let claimedJob = JSONSchema.object(
         required: [
             "id": .jobID, "token": .fencingToken, "type": .string(), "key": .string("The key that its producer chose."),
             "idempotency_key": .string("Pass it to other services. It is `id`, until a retry changes the payload."),
@@ -234,14 +236,14 @@ extension APISchema {
         ]
     ).named("ClaimedJob")
 
-    private static let questions = APISchema.array(
+    private static let questions = JSONSchema.array(
         of: .object(required: [
             "number": .integer(), "state": .choice(["open", "answered", "withdrawn"]), "session": .string(),
             "question": .string(), "answer": .string().orNull,
         ]), "For a task, up to 50 questions of all its attempts, the oldest first. An answer applies only to this task."
     )
 
-    static let briefing = APISchema.object(
+    static let briefing = JSONSchema.object(
         "Null unless the job is a task.",
         required: [
             "questions": .questions,
@@ -253,12 +255,12 @@ extension APISchema {
         ]
     ).named("Briefing")
 
-    static let registration = APISchema.object(required: [
+    static let registration = JSONSchema.object(required: [
         "worker": .integer(), "epoch": .epoch, "lease_ms": .integer(), "heartbeat_ms": .integer("How often to renew."),
         "jobs": .array(of: .claimedJob, "With `continues`, the jobs that a live worker with this name already had."),
     ]).named("Registration")
 
-    static let renewal = APISchema.object(required: [
+    static let renewal = JSONSchema.object(required: [
         "status": .workerStatus,
         "jobs": .array(
             of: .object(required: [
@@ -268,12 +270,12 @@ extension APISchema {
         ).orNull,
     ]).named("Renewal")
 
-    static let claim = APISchema.object(required: [
+    static let claim = JSONSchema.object(required: [
         "status": .workerStatus,
         "jobs": .array(of: .claimedJob, "Empty if no job fits, or if the worker has no free slot."),
     ]).named("Claim")
 
-    static let receipts = APISchema.object(
+    static let receipts = JSONSchema.object(
         required: [
             "jobs": .array(
                 of: .object(
@@ -290,7 +292,7 @@ extension APISchema {
         ], optional: ["claim": .claim.described("Only if the request had a claim.")]
     ).named("Receipts")
 
-    static let upstreamResults = APISchema.object(
+    static let upstreamResults = JSONSchema.object(
         required: [
             "jobs": .array(
                 of: .object(
@@ -315,10 +317,10 @@ extension RouteDescription {
 
     /// A request to `/v1/workers/ID/VERB`.
     static func ofWorker(
-        _ id: String, _ tag: APITag, _ text: String, wait: String? = nil, body: APISchema, returns: APISchema,
-        statuses: [Int: APISchema] = [:]
+        _ id: String, _ tag: APITag, _ text: String, wait: String? = nil, body: JSONSchema, returns: JSONSchema,
+        statuses: [Int: JSONSchema] = [:]
     ) -> RouteDescription {
-        let refusals: [Int: APISchema] = [
+        let refusals: [Int: JSONSchema] = [
             404: "`unknown_worker`: this token has registered no such worker.",
             409:
                 "Nothing has changed. `code` is `stale_epoch`, `stale_token`, `superseded`, `name_in_use`, `wrong_mode` or `enqueue_again`.",
@@ -347,14 +349,14 @@ extension PullVerb {
                 "Give jobs back. They wait again, and use no attempt. From its second release on, a job waits behind the others. A cancelled job ends."
             case .leave: "End the lease. The worker's jobs go to others at once."
             }
-        let returns: APISchema =
+        let returns: JSONSchema =
             switch self {
             case .renew: .renewal
             case .claim: .claim
             case .leave: .object(required: ["status": .choice(["gone"])])
             default: .receipts
             }
-        let receipts: [Int: APISchema] = [
+        let receipts: [Int: JSONSchema] = [
             200: "All were written, now or by the same request before.",
             207: "Some claims are stale. The others were written.",
         ]
@@ -367,7 +369,7 @@ extension PullVerb {
 
 extension ContextVerb {
     var about: RouteDescription {
-        let (id, text, returns): (String, String, APISchema) =
+        let (id, text, returns): (String, String, JSONSchema) =
             switch self {
             case .upstream:
                 ("readUpstream", "Read the results of the jobs that a job has waited for.", .upstreamResults)
@@ -386,7 +388,7 @@ extension ContextVerb {
             case .permit: ("takePermit", "Take a permit until the claim ends.", .object())
             case .returnPermit: ("returnPermit", "Return a permit.", .object())
             }
-        let busy: APISchema =
+        let busy: JSONSchema =
             "`code` is `lock_busy`, `stale_epoch` or `stale_token`; or `limit_busy` or `limit_closed`, with `limit` and `retry_after_ms`."
         return .ofWorker(
             id, .handlers, text, wait: canWait ? "How many seconds to wait. Without it, 100 ms." : nil, body: body,

@@ -1,5 +1,6 @@
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetStore
 import FleetWeb
 import HTTPTypes
@@ -83,15 +84,15 @@ struct DrainSession: ChangingOperation {
     }
 }
 
-extension APISchema {
-    static let session = APISchema.of(
+extension JSONSchema {
+    static let session = JSONSchema.of(
         SessionRecord.self,
         [
             "status": .workerStatus, "hours": .array(of: .lessonHours), "lease_ms": "What is left of its lease.",
             "jobs.id": .jobID,
         ]
     ).named("Session")
-    static let taskCounts = APISchema.object(required: [
+    static let taskCounts = JSONSchema.object(required: [
         "running": .integer("A session has it."),
         "asking": .integer("Its session waits for the answer to its question."),
         "ready": .integer("It waits for a session, its paths or a limit."),

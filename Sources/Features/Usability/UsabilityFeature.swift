@@ -3,6 +3,7 @@ import FleetConfiguration
 import FleetDispatcher
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetPages
 import FleetStore
 import FleetWeb

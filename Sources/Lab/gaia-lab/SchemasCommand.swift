@@ -1,6 +1,7 @@
 import ArgumentParser
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetWeb
 
 /// `gaia-lab schemas`, for `docs/tools/asyncapi.py`. Requests over AMQP have the same jobs as those over HTTP.
@@ -9,7 +10,7 @@ struct SchemasCommand: ParsableCommand {
         commandName: "schemas", abstract: "Print the schemas of enqueue requests.", shouldDisplay: false)
 
     func run() {
-        let schemas = APISchema.components(of: [.job, .schedule, .enqueueResults, .jobState])
+        let schemas = JSONSchema.components(of: [.job, .schedule, .enqueueResults, .jobState])
         Terminal.print(PrintableText(json: JSONValue.object(schemas).text()))
     }
 }

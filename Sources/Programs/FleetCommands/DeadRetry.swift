@@ -1,6 +1,7 @@
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetStatus
 import FleetStore
 

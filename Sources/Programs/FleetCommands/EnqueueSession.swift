@@ -4,6 +4,7 @@ import FleetConfiguration
 import FleetDispatcher
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetStore
 import GAIAFleetClient
 import Logging

@@ -2,6 +2,7 @@ import ArgumentParser
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetStatus
 import FleetStore
 

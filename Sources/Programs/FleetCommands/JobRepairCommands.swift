@@ -2,6 +2,7 @@ import ArgumentParser
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperations
 
 /// The arguments that name one job.
 struct JobArgument: ParsableArguments {

@@ -2,6 +2,7 @@ import ArgumentParser
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperations
 import Foundation
 
 /// A number, or `none` to remove that part of a limit.

@@ -1,6 +1,7 @@
 import ArgumentParser
 import FleetConfiguration
 import FleetHost
+import FleetOperations
 import FleetStore
 
 /// `gaia lock list` and `gaia lock release`

@@ -1,6 +1,7 @@
 import ArgumentParser
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetStore
 
 extension JobCommand {

@@ -1,6 +1,7 @@
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetWeb
 import GAIAFleetClient
 

@@ -2,6 +2,7 @@ import ArgumentParser
 import FleetBroker
 import FleetConfiguration
 import FleetHost
+import FleetOperations
 import FleetStore
 
 /// `gaia results list`, `retry` and `drop`

@@ -2,6 +2,7 @@ import ArgumentParser
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperations
 
 /// The options of every command that retries something. Such a command first prints what it will do.
 struct RetryConsent: ParsableArguments {

@@ -1,6 +1,7 @@
 import ArgumentParser
 import FleetConfiguration
 import FleetHost
+import FleetOperations
 import FleetStatus
 import FleetStore
 

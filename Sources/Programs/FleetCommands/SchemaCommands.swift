@@ -4,6 +4,7 @@ import FleetBroker
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetStore
 import Foundation
 

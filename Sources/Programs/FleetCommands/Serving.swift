@@ -4,6 +4,7 @@ import FleetDispatcher
 import FleetHost
 import FleetModel
 import FleetObservability
+import FleetOperations
 import FleetWeb
 import FleetWorker
 import Foundation

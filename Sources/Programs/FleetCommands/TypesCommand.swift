@@ -3,6 +3,7 @@ import FleetBroker
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetStatus
 import FleetStore
 import Foundation

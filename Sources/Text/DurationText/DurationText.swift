@@ -2,7 +2,7 @@
 ///
 /// Formats a duration for errors, log lines and commands. Without it, Swift prints `0.8883014569999998 seconds`.
 ///
-/// `FleetModel` and `SystemThreads` export this module, so `"\(duration)"` has this form in all targets of the package.
+/// `FleetJobs` and `SystemThreads` export this module, so `"\(duration)"` has this form in all targets of the package.
 extension Duration {
     /// Rounded for people: `250 ms`, `0.9 s`, `45 s`, `2 min 30 s`, `3 h`, `2 d 4 h`.
     package var text: String {

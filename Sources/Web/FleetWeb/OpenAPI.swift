@@ -4,7 +4,7 @@ import HTTPTypes
 /// Generates `/openapi.json` from the routes.
 struct OpenAPI {
     private var paths: [String: [String: JSONValue]] = [:]
-    private var schemas = [APISchema.problem]
+    private var schemas = [JSONSchema.problem]
     private var tags: [APITag] = []
 
     /// The name and the usual meaning of each error.
@@ -56,7 +56,7 @@ struct OpenAPI {
         let components: [String: JSONValue] = [
             "securitySchemes": .object(["token": .object(token)]),
             "responses": .object(Dictionary(uniqueKeysWithValues: responses)),
-            "schemas": .object(APISchema.components(of: schemas)),
+            "schemas": .object(JSONSchema.components(of: schemas)),
         ]
         let document: [String: JSONValue] = [
             "openapi": .string("3.1.0"),
@@ -109,7 +109,7 @@ struct OpenAPI {
         return .object(operation)
     }
 
-    private mutating func parameter(_ name: String, in place: String, _ schema: APISchema?, isRequired: Bool)
+    private mutating func parameter(_ name: String, in place: String, _ schema: JSONSchema?, isRequired: Bool)
         -> JSONValue
     {
         let schema = schema ?? .string()
@@ -160,7 +160,7 @@ struct OpenAPI {
         return headers.isEmpty ? nil : .object(Dictionary(uniqueKeysWithValues: headers))
     }
 
-    private static func content(_ mediaType: String, _ schema: APISchema) -> JSONValue {
+    private static func content(_ mediaType: String, _ schema: JSONSchema) -> JSONValue {
         .object([mediaType: .object(["schema": schema.json])])
     }
 

@@ -10,9 +10,9 @@ package struct RouteDescription: Sendable {
     /// The route accepts these query parameters.
     package var query: APIMembers
     let required: [String]
-    let body, returns: APISchema?
+    let body, returns: JSONSchema?
     let mediaType: String
-    let statuses: [Int: APISchema]
+    let statuses: [Int: JSONSchema]
     var errors: [Int]
 
     /// - Parameters:
@@ -25,8 +25,8 @@ package struct RouteDescription: Sendable {
     ///   - errors: further statuses that have their usual meaning.
     package init(
         _ id: String, _ tag: APITag, _ text: String, path: APIMembers = [:], query: APIMembers = [:],
-        headers: APIMembers = [:], required: [String] = [], body: APISchema? = nil, returns: APISchema? = nil,
-        mediaType: String = "application/json", answerHeaders: APIMembers = [:], statuses: [Int: APISchema] = [:],
+        headers: APIMembers = [:], required: [String] = [], body: JSONSchema? = nil, returns: JSONSchema? = nil,
+        mediaType: String = "application/json", answerHeaders: APIMembers = [:], statuses: [Int: JSONSchema] = [:],
         errors: [Int] = []
     ) {
         (self.id, self.tag, self.text, self.path, self.query, self.headers) = (id, tag, text, path, query, headers)
@@ -57,11 +57,11 @@ package struct APITag: Sendable, Hashable {
     static let service = APITag("service", "The interface itself. These requests need no token.")
 }
 
-extension APISchema {
-    package static let payload = APISchema.any(
+extension JSONSchema {
+    package static let payload = JSONSchema.any(
         "The parameters of the job, usually an object. `gaia types TYPE` prints the schema."
     ).named("Payload")
-    package static let enqueueResult = APISchema.object(
+    package static let enqueueResult = JSONSchema.object(
         "The result for one job.",
         required: [
             "key": .string(), "type": .string(),
@@ -78,12 +78,12 @@ extension APISchema {
             "next_at": .string("The next tick of a schedule."),
         ]
     ).closed.named("EnqueueResult")
-    package static let healthStatus = APISchema.choice(["pass", "warn", "fail"])
-    static let health = APISchema.object(required: [
+    package static let healthStatus = JSONSchema.choice(["pass", "warn", "fail"])
+    static let health = JSONSchema.object(required: [
         "status": .healthStatus, "parts": .map(of: .object(required: ["status": .healthStatus])),
     ]).named("Health")
-    package static let jobState = APISchema.cases(of: JobState.self, "The last four are final.").named("State")
-    static let problem = APISchema.object(
+    package static let jobState = JSONSchema.cases(of: JobState.self, "The last four are final.").named("State")
+    static let problem = JSONSchema.object(
         "An error as defined by RFC 9457.",
         required: [
             "type": .string(), "title": .string(), "status": .integer(in: 400...599),
@@ -98,9 +98,9 @@ extension APISchema {
     ).named("Problem")
 
     /// A body that is not JSON, and can have any size.
-    package static func bytes(_ text: String) -> APISchema { .string(text, format: "binary") }
+    package static func bytes(_ text: String) -> JSONSchema { .string(text, format: "binary") }
     var isBytes: Bool { keywords["format"]?.string == "binary" }
 
     /// The query parameter `wait`.
-    package static func wait(_ text: String) -> APISchema { .integer(text, in: HTTPConfiguration.waitRange) }
+    package static func wait(_ text: String) -> JSONSchema { .integer(text, in: HTTPConfiguration.waitRange) }
 }

@@ -33,7 +33,7 @@ package struct RouteGroup: Sendable {
     }
 }
 
-/// One method on one path. The body of POST, PUT and PATCH must be JSON, unless its description says ``APISchema/bytes(_:)``. Such a route
+/// One method on one path. The body of POST, PUT and PATCH must be JSON, unless its description says ``JSONSchema/bytes(_:)``. Such a route
 /// reads the body itself, with ``HTTPCall/receiveBody(atMost:timeout:_:)``.
 ///
 /// A route must be safe to repeat: after an outage, the host tells the client to send its request again. If it changes something,

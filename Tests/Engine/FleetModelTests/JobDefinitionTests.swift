@@ -34,7 +34,7 @@ struct JobDefinitionTests {
         let payload = #"{"dishes": [{"name": "a", "grams": 1, "gram": 2}]}"#
         let error = #expect(throws: InvalidParameters.self) { _ = try definition.prepare(Array(payload.utf8)) }
         #expect(error?.description == "'dishes[0].gram' is not allowed; the closest name is 'grams'")
-        let schema = PayloadSchema(StrictMeal.schema.document(title: "", summary: ""))
+        let schema = PayloadValidator(StrictMeal.schema.document(title: "", summary: ""))
         #expect(schema.flaw(in: try RawJSON(payload)) == error?.description)
     }
 

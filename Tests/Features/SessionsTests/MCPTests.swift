@@ -7,7 +7,7 @@ import Testing
 import WebTestKit
 
 import struct FleetHost.Features
-import struct FleetHost.MCPContext
+import struct FleetMCP.MCPContext
 
 /// The steps and checks of each test are in Resources/mcp-client.py. Its client is the official Python SDK.
 @Suite("gaia mcp", .timeLimit(.minutes(30)))

@@ -18,15 +18,13 @@ struct MarkTests {
     private func strings(in schema: JSONSchema, at place: String = "", about: String = "")
         -> [(place: String, about: String, format: String?)]
     {
-        switch schema {
-        case .string(let description, let format, let values, _):
-            values.isEmpty ? [(place, "\(about) \(description ?? "")", format)] : []
-        case .array(let element, let description), .map(let element, let description):
-            strings(in: element, at: place, about: description ?? "")
-        case .members(let members, _, _, _):
-            members.flatMap { strings(in: $0.value, at: place.isEmpty ? $0.key : "\(place).\($0.key)") }
-        default: []
+        let description = schema.keywords["description"]?.string ?? ""
+        if let element = schema.element { return strings(in: element, at: place, about: description) }
+        if let members = schema.properties {
+            return members.flatMap { strings(in: $0.value, at: place.isEmpty ? $0.key : "\(place).\($0.key)") }
         }
+        guard schema.keywords["type"]?.string == "string", schema.keywords["enum"] == nil else { return [] }
+        return [(place, "\(about) \(description)", schema.keywords["format"]?.string)]
     }
 
     @Test("Every path of a built-in type is marked")

@@ -1,6 +1,7 @@
 import AMQPClient
 import AllFeatures
 import FleetHost
+import FleetOperations
 import FleetStatus
 import FleetStore
 import FleetTestKit

@@ -1,3 +1,4 @@
+import FleetModel
 import FleetWeb
 import HTTPTypes
 import Hummingbird
@@ -8,7 +9,7 @@ extension Route {
         _ method: HTTPRequest.Method, _ path: String = "", needs: Need, query: [String] = [],
         answer: @escaping @Sendable (HTTPCall) async throws -> Response
     ) {
-        let members = APIMembers(query.map { (name: $0, schema: APISchema.string()) })
+        let members = APIMembers(query.map { (name: $0, schema: JSONSchema.string()) })
         let about = RouteDescription("test", APITag("test", "Tests."), "A test.", query: members)
         self.init(method, path, needs: needs, about: about, answer: answer)
     }

@@ -334,15 +334,15 @@ public struct JobDefinition: Sendable {
         self.summary = summary
         let hasRootParameters = Parameters.self is any RootParameters.Type
         self.hasRootParameters = hasRootParameters
-        let strictSchema = schema.limitsMembers ? schema : nil
+        let memberCheck = MemberCheck(schema)
         self.decode = { payload throws(InvalidParameters) in
             let parameters = try PayloadCoding.decode(Parameters.self, from: payload)
-            if let strictSchema {
+            if let memberCheck {
                 let json: RawJSON
                 do throws(InvalidJSON) { json = try RawJSON(payload) } catch {
                     throw InvalidParameters(error.description)
                 }
-                try strictSchema.checkMembers(of: json)
+                try memberCheck.check(json)
             }
             try parameters.validate()
             let roots = hasRootParameters ? parameters as? any RootParameters : nil

@@ -1,5 +1,10 @@
-import Glibc
 import JSONText
+
+#if canImport(Darwin)
+import Darwin
+#else
+import Glibc
+#endif
 
 /// Converts JSON to a canonical form, so that two payloads can be compared as text. It follows the JSON Canonicalization Scheme
 /// of RFC 8785: no white space, members sorted by the UTF-16 code units of their names, and one spelling for each string and

@@ -86,28 +86,10 @@ extension Job {
     /// Its group's name together with the subsystem, which is unique in the fleet.
     package var groupIdentity: JobIdentity? { group.map { JobIdentity(subsystem: type.subsystem, key: $0.name) } }
 
-    /// Why a subsystem in the mode `fifo` refuses this job, which ``needsBacklog``.
-    package var modeRefusal: String {
-        SubsystemMode.refusal(of: group == nil ? "a job with a priority" : "a job with a group", in: type.subsystem)
-    }
-
     /// The job without priority and group: as a message, it repeats a job that the ledger has, and goes to the subsystem's queue.
     package var withoutOrder: Job {
         var job = self
         (job.priority, job.group) = (0, nil)
         return job
-    }
-}
-
-/// Where the jobs of a subsystem wait.
-package enum SubsystemMode: String, Decodable, Sendable, CaseIterable {
-    /// In the broker, first in, first out.
-    case fifo
-    /// In `gaia.backlog`, with priorities, a fair share for each subject, and groups.
-    case fair
-
-    /// Says that something needs the mode `fair`, and how to switch.
-    package static func refusal(of what: String, in subsystem: String) -> String {
-        "\(what) needs the mode fair; to switch: \(shell: "gaia subsystem set \(subsystem) --mode fair")"
     }
 }

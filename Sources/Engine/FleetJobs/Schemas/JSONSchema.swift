@@ -1,24 +1,64 @@
 /// A JSON Schema (2020-12) for the parameters or the output of a job. `gaia types --json` prints it, so that producers in other
 /// languages can check their payloads.
 ///
-/// It supports only the keywords that job types need.
-public indirect enum JSONSchema: Sendable, Equatable {
+/// Its functions cover the keywords that the fleet checks in a payload.
+public struct JSONSchema: Sendable, Equatable {
+    // The routes of `gaia web` and the tools of MCP use this type too. `FleetWeb` adds the keywords that only routes need.
+
+    /// The members of the schema's JSON object.
+    package var keywords: [String: JSONValue]
+    /// The named schemas that it refers to, directly or through others.
+    package var components: [String: JSONValue]
+    /// The members that a route has declared, in their order. A reader of a body can refuse all others.
+    package var memberNames: [String] = []
+
+    /// - Parameters:
+    ///   - others: further keywords. Those that are nil are left out.
+    ///   - parts: the schemas that `others` contains.
+    package init(
+        type: String?, _ description: String?, _ others: [String: JSONValue?] = [:], uses parts: [JSONSchema] = []
+    ) {
+        keywords = others.compactMapValues { $0 }
+        (keywords["type"], keywords["description"]) = (type.map { .string($0) }, description.map { .string($0) })
+        components = Self.components(of: parts)
+    }
+
     /// A string. If `values` is not empty, it must be one of them.
-    case string(description: String? = nil, format: String? = nil, values: [String] = [], lengthMax: Int? = nil)
+    public static func string(
+        description: String? = nil, format: String? = nil, values: [String] = [], lengthMax: Int? = nil
+    ) -> JSONSchema {
+        let others: [String: JSONValue?] = [
+            "format": format.map(JSONValue.string), "enum": list(values), "maxLength": whole(lengthMax),
+        ]
+        return JSONSchema(type: "string", description, others)
+    }
+
     /// A whole number. The bounds are inclusive.
-    case integer(description: String? = nil, min: Int? = nil, max: Int? = nil)
+    public static func integer(description: String? = nil, min: Int? = nil, max: Int? = nil) -> JSONSchema {
+        JSONSchema(type: "integer", description, ["minimum": whole(min), "maximum": whole(max)])
+    }
+
     /// Any number. The bounds are inclusive.
-    case number(description: String? = nil, min: Double? = nil, max: Double? = nil)
+    public static func number(description: String? = nil, min: Double? = nil, max: Double? = nil) -> JSONSchema {
+        JSONSchema(
+            type: "number", description, ["minimum": min.map(JSONValue.number), "maximum": max.map(JSONValue.number)])
+    }
+
     /// True or false.
-    case boolean(description: String? = nil)
+    public static func boolean(description: String? = nil) -> JSONSchema { JSONSchema(type: "boolean", description) }
+
     /// Any JSON value.
-    case any(description: String? = nil)
+    public static func any(description: String? = nil) -> JSONSchema { JSONSchema(type: nil, description) }
+
     /// An array whose elements all have the same schema.
-    case array(of: JSONSchema, description: String? = nil)
+    public static func array(of element: JSONSchema, description: String? = nil) -> JSONSchema {
+        JSONSchema(type: "array", description, ["items": element.json], uses: [element])
+    }
+
     /// An object with any member names, whose values all have the same schema.
-    case map(of: JSONSchema, description: String? = nil)
-    /// Use ``object(_:required:additional:description:)`` to create it.
-    case members([String: JSONSchema], required: [String], additional: Bool, description: String?)
+    public static func map(of value: JSONSchema, description: String? = nil) -> JSONSchema {
+        JSONSchema(type: "object", description, ["additionalProperties": value.json], uses: [value])
+    }
 
     /// An object with known members.
     ///
@@ -30,7 +70,11 @@ public indirect enum JSONSchema: Sendable, Equatable {
     public static func object(
         _ members: [String: JSONSchema], required: [String] = [], additional: Bool = true, description: String? = nil
     ) -> JSONSchema {
-        .members(members, required: required, additional: additional, description: description)
+        let others: [String: JSONValue?] = [
+            "properties": .object(members.mapValues(\.json)), "required": list(required.sorted()),
+            "additionalProperties": .bool(additional),
+        ]
+        return JSONSchema(type: "object", description, others, uses: Array(members.values))
     }
 
     /// A `Date`: a string with an RFC 3339 time.
@@ -38,39 +82,47 @@ public indirect enum JSONSchema: Sendable, Equatable {
         .string(description: description, format: "date-time")
     }
 
-    /// Whether it has an object that allows no other members.
-    var limitsMembers: Bool {
-        switch self {
-        case .array(let element, _), .map(let element, _): element.limitsMembers
-        case .members(let members, _, let additional, _): !additional || members.values.contains(where: \.limitsMembers)
-        default: false
+    private static func whole(_ number: Int?) -> JSONValue? { number.map { .number(Double($0)) } }
+    private static func list(_ texts: [String]) -> JSONValue? {
+        texts.isEmpty ? nil : .array(texts.map(JSONValue.string))
+    }
+
+    // MARK: Reading
+
+    package var json: JSONValue { .object(keywords) }
+    package var requiredNames: [String] { keywords["required"]?.array?.compactMap(\.string) ?? [] }
+
+    /// The schemas of an object's known members. Nil if it lists none.
+    package var properties: [String: JSONSchema]? { keywords["properties"]?.members?.compactMapValues(part) }
+
+    /// The schema of an array's elements, or of a map's values.
+    package var element: JSONSchema? { part(keywords["items"] ?? keywords["additionalProperties"]) }
+
+    private func part(_ json: JSONValue?) -> JSONSchema? {
+        guard let keywords = json?.members else { return nil }
+        var part = JSONSchema.any()
+        (part.keywords, part.components) = (keywords, components)
+        return part
+    }
+
+    /// The named schemas that these refer to.
+    package static func components(of schemas: [JSONSchema]) -> [String: JSONValue] {
+        schemas.reduce(into: [:]) { all, schema in
+            all.merge(schema.components) { first, second in
+                precondition(first == second, "two schemas have the same name: \(first.text()) and \(second.text())")
+                return first
+            }
         }
     }
 
-    /// Refuses a member that the schema does not allow, because decoding would ignore it. Null counts as absent.
-    func checkMembers(of value: RawJSON, at path: String = "") throws(InvalidParameters) {
-        let prefix = path.isEmpty ? "" : "\(path)."
-        switch self {
-        case .array(let schema, _) where limitsMembers:
-            for (index, element) in (value.elements ?? []).enumerated() {
-                try schema.checkMembers(of: element, at: "\(path)[\(index)]")
-            }
-        case .map(let schema, _) where limitsMembers:
-            for (name, member) in value.members ?? [] { try schema.checkMembers(of: member, at: prefix + name) }
-        case .members(let schemas, _, let additional, _) where limitsMembers:
-            for (name, member) in value.members ?? [] where member.text != "null" {
-                try schemas[name]?.checkMembers(of: member, at: prefix + name)
-                guard schemas[name] == nil, !additional else { continue }
-                throw InvalidParameters(Self.refusal(ofMember: name, at: prefix, known: schemas.keys))
-            }
-        default: break
-        }
+    /// A copy with another value for one keyword.
+    package func setting(_ keyword: String, _ value: JSONValue) -> JSONSchema {
+        var schema = self
+        schema.keywords[keyword] = value
+        return schema
     }
 
-    static func refusal(ofMember name: String, at prefix: String, known: some Sequence<String>) -> String {
-        "'\((prefix + name).prefix(200))' is not allowed"
-            + (known.closest(to: name).map { "; the closest name is '\($0)'" } ?? "")
-    }
+    // MARK: Documents
 
     /// The schema as a complete JSON document.
     ///
@@ -98,48 +150,11 @@ public indirect enum JSONSchema: Sendable, Equatable {
     }
 
     private func root(title: String, summary: String, output: JSONSchema) -> JSONValue {
-        var tree = tree
-        if output != .any() { tree["$defs"] = .object(["output": .object(output.tree)]) }
+        var tree = keywords
+        if output != .any() { tree["$defs"] = .object(["output": output.json]) }
         tree["$schema"] = .string("https://json-schema.org/draft/2020-12/schema")
         tree["title"] = .string(title)
         if !summary.isEmpty { tree["description"] = .string(summary) }
         return .object(tree)
-    }
-
-    package var tree: [String: JSONValue] {
-        var tree: [String: JSONValue] = [:]
-        func describe(_ type: String, _ description: String?) {
-            tree["type"] = .string(type)
-            if let description { tree["description"] = .string(description) }
-        }
-        switch self {
-        case .string(let description, let format, let values, let lengthMax):
-            describe("string", description)
-            if let format { tree["format"] = .string(format) }
-            if !values.isEmpty { tree["enum"] = .array(values.map { .string($0) }) }
-            if let lengthMax { tree["maxLength"] = .number(Double(lengthMax)) }
-        case .integer(let description, let min, let max):
-            describe("integer", description)
-            if let min { tree["minimum"] = .number(Double(min)) }
-            if let max { tree["maximum"] = .number(Double(max)) }
-        case .number(let description, let min, let max):
-            describe("number", description)
-            if let min { tree["minimum"] = .number(min) }
-            if let max { tree["maximum"] = .number(max) }
-        case .boolean(let description): describe("boolean", description)
-        case .any(let description): if let description { tree["description"] = .string(description) }
-        case .array(let element, let description):
-            describe("array", description)
-            tree["items"] = .object(element.tree)
-        case .map(let element, let description):
-            describe("object", description)
-            tree["additionalProperties"] = .object(element.tree)
-        case .members(let members, let required, let additional, let description):
-            describe("object", description)
-            tree["properties"] = .object(members.mapValues { .object($0.tree) })
-            if !required.isEmpty { tree["required"] = .array(required.sorted().map { .string($0) }) }
-            tree["additionalProperties"] = .bool(additional)
-        }
-        return tree
     }
 }

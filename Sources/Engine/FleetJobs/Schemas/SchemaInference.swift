@@ -99,14 +99,15 @@ private final class Probe: Decoder, SingleValueDecodingContainer {
 
     /// A member is optional if the type first asks whether it is there.
     private func add(_ key: any CodingKey, _ member: JSONSchema) {
-        guard case .members(var members, let required, _, _) = schema else { return }
+        guard var members = schema.properties else { return }
         let isOptional = members.updateValue(member, forKey: key.stringValue) != nil
-        schema = .object(members, required: required + (isOptional ? [] : [key.stringValue]))
+        schema = .object(members, required: schema.requiredNames + (isOptional ? [] : [key.stringValue]))
     }
 
     private func addOptional(_ key: any CodingKey) {
-        guard case .members(let members, let required, _, _) = schema else { return }
-        schema = .object(members.merging([key.stringValue: .any()]) { known, _ in known }, required: required)
+        guard let members = schema.properties else { return }
+        schema = .object(
+            members.merging([key.stringValue: .any()]) { known, _ in known }, required: schema.requiredNames)
     }
 
     private struct Members<Key: CodingKey>: KeyedDecodingContainerProtocol {

@@ -37,19 +37,17 @@ extension JSONSchema {
     }
 
     private func marking(_ names: ArraySlice<Substring>, as mark: Mark) -> JSONSchema? {
-        switch self {
-        case .string(let description, _, let values, let lengthMax) where names.isEmpty:
-            return .string(description: description, format: mark.rawValue, values: values, lengthMax: lengthMax)
-        case .array(let element, let description):
-            return element.marking(names, as: mark).map { .array(of: $0, description: description) }
-        case .map(let element, let description):
-            return element.marking(names, as: mark).map { .map(of: $0, description: description) }
-        case .members(var members, let required, let additional, let description):
-            guard let name = names.first, let marked = members[String(name)]?.marking(names.dropFirst(), as: mark)
-            else { return nil }
-            members[String(name)] = marked
-            return .members(members, required: required, additional: additional, description: description)
-        default: return nil
+        if let element {
+            let keyword = keywords["items"] == nil ? "additionalProperties" : "items"
+            return element.marking(names, as: mark).map { setting(keyword, $0.json) }
         }
+        guard let name = names.first.map({ String($0) }) else {
+            return keywords["type"] == .string("string") ? setting("format", .string(mark.rawValue)) : nil
+        }
+        guard var members = properties, let marked = members[name]?.marking(names.dropFirst(), as: mark) else {
+            return nil
+        }
+        members[name] = marked
+        return setting("properties", .object(members.mapValues(\.json)))
     }
 }

@@ -1,4 +1,8 @@
+#if canImport(Darwin)
+import Darwin
+#else
 import Glibc
+#endif
 
 /// A string that is compared byte by byte, as PostgreSQL, RabbitMQ and Linux do.
 ///

@@ -1,4 +1,8 @@
+#if canImport(Darwin)
+import Darwin
+#else
 import Glibc
+#endif
 
 /// A date and time of day, to the minute, without a time zone. The C library knows the calendar.
 package struct CivilMinute: Sendable, Comparable, CustomStringConvertible {

@@ -1,4 +1,8 @@
+#if canImport(Darwin)
+import Darwin
+#else
 import Glibc
+#endif
 
 /// This machine's time of day. It can jump when the clock is set, so do not use it to measure durations.
 package enum WallClock {

@@ -1,16 +1,16 @@
-/// The document of a ``JSONSchema``, as the ledger has it, prepared for checking payloads.
+/// Checks payloads against the document of a `JSONSchema`, as the ledger has it. A worker in any language can have written it.
 ///
 /// In doubt a payload is valid, because the handler decides: formats are not checked, an optional member can be null as in
 /// `Codable`, and a schema that cannot be read allows everything.
-package final class PayloadSchema: Sendable {
+package final class PayloadValidator: Sendable {
     private let type: String?
     private let lowest, highest: Double?
     private let lengthMax: Int?
     private let values: [String]?
     private let required: [String]
-    private let properties: [String: PayloadSchema]
+    private let properties: [String: PayloadValidator]
     /// For the elements of an array, or the other members of an object.
-    private let others: PayloadSchema?
+    private let others: PayloadValidator?
     private let allowsNothing: Bool
 
     package convenience init(_ document: String) { self.init((try? RawJSON(document)) ?? RawJSON(unchecked: "true")) }
@@ -24,8 +24,10 @@ package final class PayloadSchema: Sendable {
         lengthMax = words["maxLength"].flatMap { Int($0.text) }
         values = words["enum"]?.elements?.compactMap(\.string)
         required = words["required"]?.elements?.compactMap(\.string) ?? []
-        properties = Dictionary((words["properties"]?.members ?? []).map { ($0.name, PayloadSchema($0.value)) }) { $1 }
-        others = (words["items"] ?? words["additionalProperties"]).map { PayloadSchema($0) }
+        properties = Dictionary((words["properties"]?.members ?? []).map { ($0.name, PayloadValidator($0.value)) }) {
+            $1
+        }
+        others = (words["items"] ?? words["additionalProperties"]).map { PayloadValidator($0) }
     }
 
     /// What is wrong with a payload, or nil. The text does not quote its values.
@@ -64,7 +66,7 @@ package final class PayloadSchema: Sendable {
             }
             for (name, member) in members where member.text != "null" || required.contains(name) {
                 if properties[name] == nil, others?.allowsNothing == true {
-                    return JSONSchema.refusal(ofMember: name, at: prefix, known: properties.keys)
+                    return MemberCheck.refusal(ofMember: name, at: prefix, known: properties.keys)
                 }
                 if let flaw = (properties[name] ?? others)?.flaw(in: member, at: prefix + name) { return flaw }
             }

@@ -1,6 +1,7 @@
 import Digests
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetPages
 import FleetStatus
 import FleetStore

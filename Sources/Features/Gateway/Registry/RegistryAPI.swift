@@ -2,6 +2,7 @@ import AddressPolicy
 import Digests
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetStore
 import FleetWeb
 import HTTPTypes
@@ -87,7 +88,7 @@ final class RegistryAPI: WebPart {
 
     private func put(_ call: HTTPCall) async throws -> Response {
         let (service, name) = try Self.writableInstance(call)
-        let fields = try call.fields(of: "an instance", known: APISchema.serviceInstance.memberNames)
+        let fields = try call.fields(of: "an instance", known: JSONSchema.serviceInstance.memberNames)
         let ttl = try fields.integer("ttl_ms", Self.ttlRange) ?? Self.ttlDefault
         let instance = try instance(service, name, fields)
         let isStored = try await call.once(Change("put instance", on: "\(service)/\(name)"), in: store) {

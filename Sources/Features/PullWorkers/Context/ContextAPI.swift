@@ -12,7 +12,7 @@ package enum ContextVerb: String, Sendable, CaseIterable {
     case upstream, enqueue, lock, unlock, spend, permit
     case returnPermit = "return-permit"
 
-    var body: APISchema {
+    var body: JSONSchema {
         switch self {
         case .upstream: .upstreamRequest
         case .enqueue: .enqueueRequest

@@ -11,8 +11,8 @@ private enum StepAction: String, CaseIterable {
 
     static let bodies = Dictionary(uniqueKeysWithValues: allCases.map { ($0, $0.body) })
 
-    private var body: APISchema {
-        let step = APISchema.fenced.adding(required: ["name": .stepName, "action": .choice([rawValue])])
+    private var body: JSONSchema {
+        let step = JSONSchema.fenced.adding(required: ["name": .stepName, "action": .choice([rawValue])])
         return switch self {
         case .record:
             step.described("Records the result of a step.").adding(optional: [

@@ -1,5 +1,6 @@
 import Digests
 import FleetHost
+import FleetMCP
 import FleetModel
 import FleetStore
 import Foundation

@@ -2,6 +2,7 @@ import ArgumentParser
 import CurlClient
 import FleetConfiguration
 import FleetHost
+import FleetMCP
 import FleetModel
 import FleetStore
 import Foundation

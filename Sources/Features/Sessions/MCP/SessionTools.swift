@@ -1,5 +1,6 @@
 import CurlClient
 import FleetHost
+import FleetMCP
 import FleetModel
 import PullWorkersFeature
 import SystemThreads

@@ -2,6 +2,7 @@ import AMQPClient
 import ArgumentParser
 import FleetConfiguration
 import FleetDispatcher
+import FleetMCP
 import FleetModel
 import FleetPages
 import FleetStatus
@@ -9,20 +10,7 @@ import FleetStore
 import FleetWeb
 import ServiceLifecycle
 
-/// # FleetHost
-///
-/// What a feature plugs into. A feature is one capability beside the engine, with everything that it needs in one folder. The
-/// commands of `gaia` ask the ``Features`` that are turned on for their parts, and know none of them by name.
-///
-/// ```
-///               ┌─ schema, topology ──▶ gaia migrate, gaia topology
-///               ├─ subsystems ────────▶ gaia worker
-///  Feature ─────┼─ duties ────────────▶ gaia dispatcher
-///               ├─ web, pages ────────▶ gaia web
-///               └─ commands, settings ▶ gaia
-/// ```
-///
-/// To write a command, use ``SettingsOptions``, ``OutputFormat`` and ``Terminal``. To fail, throw a `ProcessFailure`.
+/// One capability beside the engine, with everything that it needs in one folder.
 ///
 /// A feature implements only the requirements that it needs.
 package protocol Feature: Sendable {

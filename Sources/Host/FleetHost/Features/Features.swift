@@ -17,7 +17,7 @@ package struct Features: Sendable {
     package private(set) var on: [any Feature]
     /// The trial release of the tests replaces it.
     package var engineSchema = Schema.engine
-    let builtIn: [SubsystemFactory]
+    package let builtIn: [SubsystemFactory]
     private let builtInSettings: [any SettingGroup.Type]
     private let builtInSchemas: [Schema]
 

@@ -24,7 +24,7 @@ extension WebContext {
 
     private func group<Request: FleetOperation>(_: Request.Type, _ watch: OnDemand<StatusWatch>?) -> RouteGroup {
         let endpoint = Request.endpoint
-        let (schema, placeholders) = (APISchema.of(Request.self), endpoint.placeholders)
+        let (schema, placeholders) = (JSONSchema.of(Request.self), endpoint.placeholders)
         let members = endpoint.members.names.filter { !placeholders.contains($0) }
         let numbers = members.filter { schema.member($0).isNumberOrBoolean }
         let route = Route(endpoint.method, needs: endpoint.needs, about: Request.about) { call in
@@ -44,7 +44,7 @@ extension WebContext {
 extension FleetOperation {
     /// What `/openapi.json` says about it.
     package static var about: RouteDescription {
-        let (request, name, placeholders) = (APISchema.of(Self.self), "\(Self.self)", endpoint.placeholders)
+        let (request, name, placeholders) = (JSONSchema.of(Self.self), "\(Self.self)", endpoint.placeholders)
         var path: APIMembers = ["subsystem": .subsystem, "key": .key, "job": .key]
         var (required, optional): (APIMembers, APIMembers) = ([:], [:])
         for (name, note) in endpoint.members.entries {

@@ -1,6 +1,7 @@
 import AMQPClient
 import Digests
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import FleetPages
 import FleetStatus
@@ -123,9 +124,9 @@ package struct Endpoint: Sendable {
     let id: String?
     /// The members of the request that a client can send.
     let members: APIMembers
-    let returns: APISchema?
+    let returns: JSONSchema?
     let notes, answerHeaders: APIMembers
-    let statuses: [Int: APISchema]
+    let statuses: [Int: JSONSchema]
     let errors: [Int]
     let timeout: Duration
     let share: Share?
@@ -138,13 +139,13 @@ package struct Endpoint: Sendable {
     ///   - members: each with a description, or with a schema that says more than its type. Those that are not in the path are in the
     ///     query for GET and DELETE, and otherwise in the body.
     ///   - returns: replaces the schema of the answer.
-    ///   - notes: about the members of the answer; see `APISchema.of`.
+    ///   - notes: about the members of the answer; see `JSONSchema.of`.
     ///   - timeout: how long a command waits for the answer.
     ///   - share: bounds how many requests run at once, if each costs much.
     package init(
         _ method: HTTPRequest.Method, _ path: String, needs: Need, _ tag: APITag, _ text: String, id: String? = nil,
-        members: APIMembers = [:], returns: APISchema? = nil, notes: APIMembers = [:], answerHeaders: APIMembers = [:],
-        statuses: [Int: APISchema] = [:], errors: [Int] = [], timeout: Duration = RemoteFleet.timeout,
+        members: APIMembers = [:], returns: JSONSchema? = nil, notes: APIMembers = [:], answerHeaders: APIMembers = [:],
+        statuses: [Int: JSONSchema] = [:], errors: [Int] = [], timeout: Duration = RemoteFleet.timeout,
         share: Share? = nil
     ) {
         (self.method, self.path, self.needs, self.tag, self.text, self.id) = (method, path, needs, tag, text, id)

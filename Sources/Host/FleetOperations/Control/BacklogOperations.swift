@@ -1,3 +1,4 @@
+import FleetHost
 import FleetModel
 import FleetStatus
 import FleetStore
@@ -247,6 +248,6 @@ private func checkSubject(_ subject: String) throws {
     throw Problem(.unprocessableContent, "a subject can have at most 255 bytes, and no NUL")
 }
 
-extension APISchema {
-    static let backlog = APISchema.of(BacklogView.self).named("Backlog")
+extension JSONSchema {
+    static let backlog = JSONSchema.of(BacklogView.self).named("Backlog")
 }

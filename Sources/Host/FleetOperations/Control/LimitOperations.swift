@@ -200,12 +200,12 @@ private func checkLimit(_ name: String) throws {
             + "api.host.example.org or api.host.*")
 }
 
-extension APISchema {
-    static let limitName = APISchema.string(
+extension JSONSchema {
+    static let limitName = JSONSchema.string(
         "At most 200 bytes in UTF-8. A name that ends in `.*` is a pattern.", length: 1...200,
         pattern: #"^([^\u0000-\u0020\u007f*]+|[^\u0000-\u0020\u007f*]*\.\*)$"#
     ).named("LimitName")
-    static let limit = APISchema.of(
+    static let limit = JSONSchema.of(
         LimitView.self,
         [
             "pattern": "The pattern whose values apply, if the name has no limit of its own.",
@@ -214,6 +214,6 @@ extension APISchema {
             "warning": "Why the limit may have no effect.",
         ]
     ).named("Limit")
-    static let changed = APISchema.of(Changed.self, ["outcome": .choice(["paused", "resumed", "opened", "removed"])])
+    static let changed = JSONSchema.of(Changed.self, ["outcome": .choice(["paused", "resumed", "opened", "removed"])])
         .named("Changed")
 }

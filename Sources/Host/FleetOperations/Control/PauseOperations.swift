@@ -107,11 +107,11 @@ func checkReason(_ reason: String?) throws {
     throw Problem(.unprocessableContent, "the reason can have at most 200 characters, and no NUL")
 }
 
-extension APISchema {
-    static let pauseScope = APISchema.string(
+extension JSONSchema {
+    static let pauseScope = JSONSchema.string(
         "A type, a subsystem, or `all` or `*` for the whole fleet.", length: 1...120,
         pattern: #"^(\*|[a-z][a-z0-9-]*|([a-z][a-z0-9-]*\.)+v[0-9]+)$"#
     ).named("PauseScope")
-    static let pauses = APISchema.of(ListPauses.Answer.self, ["pauses.scope": "`*` is the whole fleet."]).named(
+    static let pauses = JSONSchema.of(ListPauses.Answer.self, ["pauses.scope": "`*` is the whole fleet."]).named(
         "Pauses")
 }

@@ -108,6 +108,6 @@ extension OperationContext {
     }
 }
 
-extension APISchema {
-    fileprivate static let rootName = APISchema.string("The name of the root, such as `data`.", length: 1...200)
+extension JSONSchema {
+    fileprivate static let rootName = JSONSchema.string("The name of the root, such as `data`.", length: 1...200)
 }

@@ -1,4 +1,5 @@
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb
@@ -335,8 +336,8 @@ package struct RemoveSchedule: ChangingOperation, NamesSchedule {
     package func outcome(of _: Changed) -> String? { "The schedule was removed." }
 }
 
-extension APISchema {
-    static let scheduleRecord = APISchema.of(
+extension JSONSchema {
+    static let scheduleRecord = JSONSchema.of(
         ScheduleView.self,
         [
             "catch_up": .choice(["skip", "last", "all"]), "overlap": .choice(["allow", "skip", "wait"]),

@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb

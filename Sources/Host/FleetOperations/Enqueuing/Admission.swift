@@ -1,5 +1,6 @@
 import FleetBroker
 import FleetDispatcher
+import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb

@@ -1,4 +1,5 @@
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb

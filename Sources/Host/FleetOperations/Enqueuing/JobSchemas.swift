@@ -13,54 +13,54 @@ extension APITag {
 }
 
 /// The JSON of jobs. It has no `Codable` types, because payloads and outputs must stay as they were written.
-extension APISchema {
+extension JSONSchema {
     /// What a scheduled job can wait for.
     static let waits = ["waiting", "blocked", "sleeping", "awaiting-signal", "awaiting-call"]
 
     // MARK: Members
 
-    static let subsystem = APISchema.string(
+    static let subsystem = JSONSchema.string(
         "Lower-case letters, digits and hyphens. It starts with a letter and is not `ordered`.", length: 1...40,
         pattern: "^[a-z][a-z0-9-]*$"
     ).with("not", json: #"{"enum": ["ordered"]}"#).named("Subsystem")
-    static let jobType = APISchema.string(
+    static let jobType = JSONSchema.string(
         "The job type, SUBSYSTEM.NAME.vN; `gaia types` lists the types that the fleet knows. Other types are rejected.",
         length: 0...120, pattern: #"^(?!ordered\.)(?=[a-z0-9-]{1,40}\.)([a-z][a-z0-9-]*\.)+v[0-9]+$"#
     ).examples("gaia.noop.v1", "api.request.v1").named("Type")
-    static let key = APISchema.line(
+    static let key = JSONSchema.line(
         "The idempotency key, unique within the subsystem. At most 200 bytes in UTF-8, no control characters.",
         length: 1...200
     ).examples("order-17").named("Key")
-    static let scheduleName = APISchema.line(
+    static let scheduleName = JSONSchema.line(
         "The key of the request that created the schedule. At most 100 bytes in UTF-8.", length: 1...100
     )
     .examples("morning").named("ScheduleName")
-    static let shortText = APISchema.text("At most 255 bytes in UTF-8, no NUL.", length: 0...255).named("ShortText")
-    static let milliseconds = APISchema.integer(in: 1...Int(JobDocument.delayMax.milliseconds)).named("Milliseconds")
-    static let upstreamJob = APISchema.string(
+    static let shortText = JSONSchema.text("At most 255 bytes in UTF-8, no NUL.", length: 0...255).named("ShortText")
+    static let milliseconds = JSONSchema.integer(in: 1...Int(JobDocument.delayMax.milliseconds)).named("Milliseconds")
+    static let upstreamJob = JSONSchema.string(
         "SUBSYSTEM/KEY.", pattern: #"^(?!ordered/)[a-z][a-z0-9-]{0,39}/[^\u0000-\u001f\u007f]{1,200}$"#
     ).examples("api/order-17").named("UpstreamJob")
-    static let maxAttempts = APISchema.integer(
+    static let maxAttempts = JSONSchema.integer(
         "The maximum number of attempts. Each type has a default.", in: 1...1_000
     ).named("MaxAttempts")
-    static let priority = APISchema.integer(
+    static let priority = JSONSchema.integer(
         "Jobs with a higher priority start first. Any value but 0 needs a subsystem in the mode `fair`.", in: -100...100
     ).named("Priority")
-    static let group = APISchema.line(
+    static let group = JSONSchema.line(
         "The jobs of a group run one at a time, in the order of their arrival. 1 to 200 bytes of printable text. It needs a subsystem in the mode `fair`.",
         length: 1...200
     ).named("Group")
-    static let groupFailure = APISchema.choice(
+    static let groupFailure = JSONSchema.choice(
         ["block", "skip"],
         "What the group does if the job fails for good: wait for an operator (the default), or go on."
     ).named("GroupFailure")
-    static let debounceTime = APISchema.integer(in: 1...86_400_000).named("DebounceTime")
-    static let backoff = APISchema.string(
+    static let debounceTime = JSONSchema.integer(in: 1...86_400_000).named("DebounceTime")
+    static let backoff = JSONSchema.string(
         "The pauses between attempts: `fixed 5s`, `exponential 1s 10m`, `linear 30s 10m` or `schedule 1s 30s 5m`.",
         pattern:
             "^(fixed( ([0-9]{1,7}ms|[0-9]{1,4}s|[0-9]{1,3}m|(1?[0-9]|2[0-4])h|1d))|(exponential|linear)( ([0-9]{1,7}ms|[0-9]{1,4}s|[0-9]{1,3}m|(1?[0-9]|2[0-4])h|1d)){2}|schedule( ([0-9]{1,7}ms|[0-9]{1,4}s|[0-9]{1,3}m|(1?[0-9]|2[0-4])h|1d)){1,50})$"
     ).examples("fixed 5s", "exponential 1s 10m", "linear 30s 10m", "schedule 1s 30s 5m").named("Backoff")
-    static let cron = APISchema.object(
+    static let cron = JSONSchema.object(
         required: [
             "every": .string(
                 "Five fields: minute, hour, day of the month, month, day of the week; or @hourly, @daily, @weekly, @monthly, @yearly.",
@@ -84,12 +84,12 @@ extension APISchema {
                 default: "allow"),
         ]
     ).closed.named("Cron")
-    static let reason = APISchema.text(length: 0...200)
-    package static let location = APISchema.string("The path of the job or schedule.")
+    static let reason = JSONSchema.text(length: 0...200)
+    package static let location = JSONSchema.string("The path of the job or schedule.")
 
     // MARK: Requests
 
-    package static let job = APISchema.object(
+    package static let job = JSONSchema.object(
         "An immediate or delayed job.", required: ["type": .jobType, "key": .key, "payload": .payload],
         optional: [
             "delay_ms": .integer("The delay before the job runs.", in: 0...Int(JobDocument.delayMax.milliseconds)),
@@ -134,7 +134,7 @@ extension APISchema {
         json: #"{"group_failure": ["group"], "debounce_ms": ["group"], "debounce_max_ms": ["debounce_ms"]}"#
     ).named("Job")
 
-    package static let schedule = APISchema.object(
+    package static let schedule = JSONSchema.object(
         "A schedule. The key is its name. If the same schedule exists, nothing changes and the status is `duplicate`. A changed schedule stays paused, and keeps its due ticks unless `every` or `zone` change. The other members apply to each of its jobs.",
         required: ["type": .jobType, "key": .scheduleName, "payload": .payload, "cron": .cron],
         optional: [
@@ -149,7 +149,7 @@ extension APISchema {
         json: #"{"group_failure": ["group"], "debounce_ms": ["group"], "debounce_max_ms": ["debounce_ms"]}"#
     ).named("Schedule")
 
-    package static let jobList = APISchema.body(required: [
+    package static let jobList = JSONSchema.body(required: [
         "jobs": .array(
             of: .any(),
             "Jobs and schedules, but at most 100 schedules. Invalid ones get the status `invalid`; the others are enqueued.",
@@ -158,11 +158,11 @@ extension APISchema {
 
     // MARK: Answers
 
-    package static let enqueueResults = APISchema.body(required: [
+    package static let enqueueResults = JSONSchema.body(required: [
         "jobs": .array(of: .enqueueResult, "In the order of the request.")
     ]).named("EnqueueResults")
 
-    package static let jobRecord = APISchema.object(
+    package static let jobRecord = JSONSchema.object(
         "The record of a job. Times are ISO 8601 in UTC. Without the grant `read:TYPE`, a private type has no payload, output, errors, progress, subject, group, producer, reply_to and correlation_id.",
         required: [
             "subsystem": .string(), "key": .string(), "type": .string(), "state": .jobState,
@@ -174,7 +174,7 @@ extension APISchema {
         ],
         optional: [
             "wait": .choice(
-                APISchema.waits,
+                JSONSchema.waits,
                 "Only for a scheduled job that waits for other jobs (`waiting`, or `blocked` if one of them has failed) or in a step."
             ), "step_count": .integer(in: 1...Int.max),
             "steps": .array(
@@ -214,7 +214,7 @@ extension APISchema {
         ]
     ).closed.named("Record")
 
-    static let step = APISchema.object(
+    static let step = JSONSchema.object(
         "A step of a job. Without the grant `read:TYPE`, a private type has no output.",
         required: [
             "number": .integer("Steps are numbered when they are first written.", in: 1...Int.max), "name": .string(),

@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import FleetStatus
 import FleetStore
@@ -363,7 +364,7 @@ extension JobAccess {
     package func level(of message: DeadLetter) -> Level { level(of: message.identity == nil ? "*" : message.type) }
 }
 
-extension APISchema {
-    fileprivate static let deadTarget = APISchema.text("A group such as `m-1a2b3c4d5e6f`, a key, or SUBSYSTEM/KEY.")
-    fileprivate static let gaps: APISchema = "Why messages are missing."
+extension JSONSchema {
+    fileprivate static let deadTarget = JSONSchema.text("A group such as `m-1a2b3c4d5e6f`, a key, or SUBSYSTEM/KEY.")
+    fileprivate static let gaps: JSONSchema = "Why messages are missing."
 }

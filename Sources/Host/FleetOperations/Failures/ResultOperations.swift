@@ -54,7 +54,8 @@ package struct DropUnpublished: ChangingOperation {
     }
 }
 
-private let destinationText = APISchema.string("A reply queue, or `gaia.results`. The default is all.", length: 1...255)
+private let destinationText = JSONSchema.string(
+    "A reply queue, or `gaia.results`. The default is all.", length: 1...255)
 
 extension OperationContext {
     /// - Returns: how many results were changed, in words.

@@ -1,3 +1,4 @@
+import FleetHost
 import FleetModel
 import FleetStatus
 import FleetStore
@@ -91,8 +92,8 @@ extension RetryPlan.Line {
     }
 }
 
-extension APISchema {
-    fileprivate static let retryPlan = APISchema.of(
+extension JSONSchema {
+    fileprivate static let retryPlan = JSONSchema.of(
         RetryPlan.self,
         [
             "lines.examples": "The first names. Empty in the answer to a retry, and without the grant `view`.",
@@ -100,8 +101,8 @@ extension APISchema {
             "needs_confirmation": "Whether the retry needs `confirm`.", "token": "The `token` of the job's record.",
         ]
     ).named("RetryPlan")
-    fileprivate static let confirm: APISchema = "Must be true if the plan repeats something."
-    fileprivate static let repeatedJobs = APISchema.array(
+    fileprivate static let confirm: JSONSchema = "Must be true if the plan repeats something."
+    fileprivate static let repeatedJobs = JSONSchema.array(
         of: .upstreamJob,
         "Ended jobs of the run that run again with new idempotency keys. No called child, and none with a group.",
         count: 0...repeatsMax)

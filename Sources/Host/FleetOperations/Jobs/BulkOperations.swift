@@ -1,3 +1,4 @@
+import FleetHost
 import FleetModel
 import FleetStatus
 import FleetStore
@@ -151,7 +152,7 @@ package struct CountBulkAction: FleetOperation {
                     "payload": .string(length: 1...Int.max),
                     "from": .string(length: 1...Int.max), "until": .string(length: 1...Int.max),
                     "exact": .anyOf([.boolean(), .choice(["true", "false"])]),
-                    "state": .choice(JobState.allCases.map(\.rawValue) + APISchema.waits),
+                    "state": .choice(JobState.allCases.map(\.rawValue) + JSONSchema.waits),
                 ]
             ).closed,
         ], returns: .bulkAction, errors: [404, 409])
@@ -354,8 +355,8 @@ package struct StopBulkAction: ChangingOperation {
     package func outcome(of action: BulkView) -> String? { "Stopped. \(action.progress)" }
 }
 
-extension APISchema {
-    static let bulkAction = APISchema.of(
+extension JSONSchema {
+    static let bulkAction = JSONSchema.of(
         BulkView.self,
         [
             "filter": "In words.", "jobs": "The jobs that it acts on.", "states": "The counted jobs by state.",

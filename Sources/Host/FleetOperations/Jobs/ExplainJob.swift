@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import FleetStatus
 import FleetStore
@@ -148,6 +149,7 @@ private struct JobFinder {
     }
 }
 
-extension APISchema {
-    static let explanation = APISchema.of(JobExplanation.self, ["cause": "One word, for scripts."]).named("Explanation")
+extension JSONSchema {
+    static let explanation = JSONSchema.of(JobExplanation.self, ["cause": "One word, for scripts."]).named(
+        "Explanation")
 }

@@ -1,3 +1,4 @@
+import FleetHost
 import FleetModel
 import FleetPages
 import FleetStatus
@@ -87,8 +88,8 @@ package struct ChangedJob: Codable, Sendable {
     }
 }
 
-extension APISchema {
-    static let changedJob = APISchema.of(
+extension JSONSchema {
+    static let changedJob = JSONSchema.of(
         ChangedJob.self,
         ["state": .jobState, "step": "The first step that is `started`, and so must be resolved next."]
     ).named("ChangedJob")

@@ -30,7 +30,7 @@ package struct ListJobs: FleetOperation {
         members: [
             "key": .text("The start of the key."), "type": .text("A type or a subsystem."),
             "subject": .text("The start of the subject."), "run": .text("The whole name of a run."),
-            "state": .choice(JobState.allCases.map(\.rawValue) + APISchema.waits, "The state."),
+            "state": .choice(JobState.allCases.map(\.rawValue) + JSONSchema.waits, "The state."),
             "exact": .boolean("Whether `subject` is the whole subject."),
             "cause": .string(
                 "A group of discarded jobs, from `GET /v1/failures`.", pattern: "^((d-)?[0-9a-f]{12}(-[0-9a-f]{8})?)?$"),
@@ -93,7 +93,9 @@ extension OperationContext {
     }
 }
 
-extension APISchema {
-    static let jobSummary = APISchema.of(ListJobs.Summary.self, ["state": .jobState, "wait": .choice(APISchema.waits)])
-        .described("Some members of a job's record.").named("Summary")
+extension JSONSchema {
+    static let jobSummary = JSONSchema.of(
+        ListJobs.Summary.self, ["state": .jobState, "wait": .choice(JSONSchema.waits)]
+    )
+    .described("Some members of a job's record.").named("Summary")
 }

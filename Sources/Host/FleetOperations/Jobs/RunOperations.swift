@@ -220,10 +220,10 @@ func unknownRun(_ name: String) -> Problem {
     )
 }
 
-extension APISchema {
-    static let runName = APISchema.string(
+extension JSONSchema {
+    static let runName = JSONSchema.string(
         "The name of the run, percent-encoded: write a `/` as `%2F`.", length: 1...200)
-    static let runSummary = APISchema.of(
+    static let runSummary = JSONSchema.of(
         RunView.self,
         [
             "state": .choice(["running", "cancelling", "failed", "cancelled", "succeeded", "unknown"]),

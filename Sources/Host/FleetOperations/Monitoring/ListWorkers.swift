@@ -1,3 +1,4 @@
+import FleetHost
 import FleetModel
 import FleetStatus
 import FleetStore

@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import FleetStatus
 import FleetStore
@@ -222,8 +223,8 @@ package struct StatusView: Codable, Sendable {
     }
 }
 
-extension APISchema {
-    static let fleetStatus = APISchema.of(
+extension JSONSchema {
+    static let fleetStatus = JSONSchema.of(
         StatusView.self,
         [
             "backlogs": .array(of: .backlog),

@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetConfiguration
+import FleetHost
 import FleetModel
 import FleetStatus
 import FleetStore

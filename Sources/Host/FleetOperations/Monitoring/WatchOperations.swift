@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetConfiguration
 import FleetDoctor
+import FleetHost
 import FleetModel
 import FleetStatus
 import FleetWeb

@@ -1,3 +1,4 @@
+import FleetHost
 import FleetModel
 import FleetPages
 import FleetStore
@@ -310,6 +311,6 @@ private func checkSecret(_ secret: String) throws {
     throw Problem(.unprocessableContent, "a secret must be gaia_ and 64 random hexadecimal digits in lower case")
 }
 
-extension APISchema {
-    fileprivate static let secret = APISchema.string("`gaia_` and 256 random bits.", pattern: "^gaia_[0-9a-f]{64}$")
+extension JSONSchema {
+    fileprivate static let secret = JSONSchema.string("`gaia_` and 256 random bits.", pattern: "^gaia_[0-9a-f]{64}$")
 }

@@ -1,37 +1,16 @@
 import FleetModel
 
-/// The JSON Schema of a parameter, a body or an answer, for `/openapi.json`.
+/// What the schema of a parameter, a body or an answer can say in `/openapi.json`, besides what that of a job type can.
 ///
-/// If a Swift type has the shape, derive the schema with ``of(_:_:)``. A string literal is only a description.
-package struct APISchema: Sendable, ExpressibleByStringInterpolation {
-    private(set) var keywords: [String: JSONValue] = [:]
-    /// The named schemas that it refers to, directly or through others.
-    private(set) var components: [String: JSONValue] = [:]
-    /// The members of an object, in the order of their declaration. A reader of a body can refuse all others.
-    package private(set) var memberNames: [String] = []
+/// If a Swift type has the shape, derive the schema with ``of(_:_:)``. A string literal is only a description. Nearly every member
+/// of a route has a description, so these functions take it without a label. A call that has no description can also fit a public
+/// function of `JSONSchema`, with the same result; `@_disfavoredOverload` lets the compiler choose.
+extension JSONSchema: ExpressibleByStringInterpolation {
+    // Swift requires `public` here, but users do not import this module.
+    @_documentation(visibility: internal) public init(stringLiteral text: String) { self = .any(description: text) }
 
-    package init(stringLiteral text: String) { keywords["description"] = .string(text) }
-
-    private init(_ type: String?, _ text: String?, _ others: [String: JSONValue?] = [:], uses: [APISchema] = []) {
-        keywords = others.compactMapValues { $0 }
-        (keywords["type"], keywords["description"]) = (type.map { .string($0) }, text.map { .string($0) })
-        components = Self.components(of: uses)
-    }
-
-    var json: JSONValue { .object(keywords) }
     var isOnlyDescription: Bool { keywords.count == 1 && keywords["description"] != nil }
-    package var requiredNames: [String] { keywords["required"]?.array?.compactMap(\.string) ?? [] }
     package var isNumberOrBoolean: Bool { ["integer", "number", "boolean"].contains(keywords["type"]?.string) }
-
-    /// The named schemas that these refer to.
-    package static func components(of schemas: [APISchema]) -> [String: JSONValue] {
-        schemas.reduce(into: [:]) { all, schema in
-            all.merge(schema.components) { first, second in
-                precondition(first == second, "two schemas have the same name: \(first.text()) and \(second.text())")
-                return first
-            }
-        }
-    }
 
     // MARK: From Swift types
 
@@ -39,14 +18,14 @@ package struct APISchema: Sendable, ExpressibleByStringInterpolation {
     ///
     /// - Parameter notes: what the type cannot say, by the path of a member, such as `lines.level`. A description is added to
     ///   the member, and any other schema replaces it.
-    package static func of(_ type: any Decodable.Type, _ notes: APIMembers = [:]) -> APISchema {
+    package static func of(_ type: any Decodable.Type, _ notes: APIMembers = [:]) -> JSONSchema {
         of(JSONSchema.inferred(from: type), notes)
     }
 
     /// The same for the schema of a job type.
-    package static func of(_ schema: JSONSchema, _ notes: APIMembers = [:]) -> APISchema {
-        var result = APISchema(nil, nil, uses: notes.entries.map(\.schema))
-        result.keywords = notes.entries.reduce(snakeCased(schema.tree)) { tree, note in
+    package static func of(_ schema: JSONSchema, _ notes: APIMembers = [:]) -> JSONSchema {
+        var result = JSONSchema(type: nil, nil, uses: notes.entries.map(\.schema))
+        result.keywords = notes.entries.reduce(snakeCased(schema.keywords)) { tree, note in
             refining(tree, at: note.name.split(separator: ".").map { String($0) }[...], by: note.schema)
         }
         return result
@@ -67,7 +46,7 @@ package struct APISchema: Sendable, ExpressibleByStringInterpolation {
         return result
     }
 
-    private static func refining(_ tree: [String: JSONValue], at path: ArraySlice<String>, by note: APISchema)
+    private static func refining(_ tree: [String: JSONValue], at path: ArraySlice<String>, by note: JSONSchema)
         -> [String: JSONValue]
     {
         guard let name = path.first else {
@@ -86,7 +65,7 @@ package struct APISchema: Sendable, ExpressibleByStringInterpolation {
     }
 
     /// The schema of one member, with a note as in ``of(_:_:)``.
-    package func member(_ name: String, _ note: APISchema = .any()) -> APISchema {
+    package func member(_ name: String, _ note: JSONSchema = .any()) -> JSONSchema {
         guard note.isOnlyDescription || note.keywords.isEmpty else { return note }
         var member = note
         member.keywords.merge(keywords["properties"]?[name]?.members ?? [:]) { own, _ in own }
@@ -95,89 +74,87 @@ package struct APISchema: Sendable, ExpressibleByStringInterpolation {
 
     // MARK: Values
 
-    package static func any(_ text: String? = nil) -> APISchema { APISchema(nil, text) }
-    package static func boolean(_ text: String? = nil) -> APISchema { APISchema("boolean", text) }
-    package static func time(_ text: String? = nil) -> APISchema { string(text, format: "date-time") }
+    package static func any(_ text: String?) -> JSONSchema { .any(description: text) }
+    package static func boolean(_ text: String?) -> JSONSchema { .boolean(description: text) }
+    package static func time(_ text: String?) -> JSONSchema { .time(description: text) }
 
+    @_disfavoredOverload
     package static func integer(_ text: String? = nil, in range: ClosedRange<Int>? = nil, default value: Int? = nil)
-        -> APISchema
+        -> JSONSchema
     {
         let (lowest, highest) = (bound(range?.lowerBound), bound(range?.upperBound))
-        return APISchema("integer", text, ["minimum": lowest, "maximum": highest, "default": bound(value)])
+        return JSONSchema(type: "integer", text, ["minimum": lowest, "maximum": highest, "default": bound(value)])
     }
 
-    package static func number(_ text: String? = nil, in range: ClosedRange<Double>? = nil) -> APISchema {
-        let (lowest, highest) = (
-            range.map { JSONValue.number($0.lowerBound) }, range.map { JSONValue.number($0.upperBound) }
-        )
-        return APISchema("number", text, ["minimum": lowest, "maximum": highest])
+    @_disfavoredOverload
+    package static func number(_ text: String? = nil, in range: ClosedRange<Double>? = nil) -> JSONSchema {
+        .number(description: text, min: range?.lowerBound, max: range?.upperBound)
     }
 
+    @_disfavoredOverload
     package static func string(
         _ text: String? = nil, length: ClosedRange<Int>? = nil, pattern: String? = nil, format: String? = nil
-    ) -> APISchema {
-        var others = bounds("Length", length)
-        others["pattern"] = pattern.map { JSONValue.string($0) }
-        others["format"] = format.map { JSONValue.string($0) }
-        return APISchema("string", text, others)
+    ) -> JSONSchema {
+        var schema = string(description: text, format: format).bounding("Length", length)
+        schema.keywords["pattern"] = pattern.map(JSONValue.string)
+        return schema
     }
 
     /// A string without NUL, which PostgreSQL cannot store.
-    package static func text(_ text: String? = nil, length: ClosedRange<Int>? = nil) -> APISchema {
+    package static func text(_ text: String? = nil, length: ClosedRange<Int>? = nil) -> JSONSchema {
         string(text, length: length, pattern: #"^[^\u0000]*$"#)
     }
 
     /// A string without control characters.
-    package static func line(_ text: String? = nil, length: ClosedRange<Int>? = nil) -> APISchema {
+    package static func line(_ text: String? = nil, length: ClosedRange<Int>? = nil) -> JSONSchema {
         string(text, length: length, pattern: #"^[^\u0000-\u001f\u007f]*$"#)
     }
 
-    package static func choice(_ values: [String], _ text: String? = nil, default value: String? = nil) -> APISchema {
+    package static func choice(_ values: [String], _ text: String? = nil, default value: String? = nil) -> JSONSchema {
         let all = JSONValue.array(values.map { .string($0) })
-        return APISchema("string", text, ["enum": all, "default": value.map { JSONValue.string($0) }])
+        return JSONSchema(type: "string", text, ["enum": all, "default": value.map { JSONValue.string($0) }])
     }
 
     package static func cases<Value: CaseIterable & RawRepresentable<String>>(of _: Value.Type, _ text: String? = nil)
-        -> APISchema
+        -> JSONSchema
     {
         choice(Value.allCases.map(\.rawValue), text)
     }
 
     private static func bound(_ value: Int?) -> JSONValue? { value.flatMap { $0 == .max ? nil : .number(Double($0)) } }
 
-    private static func bounds(_ suffix: String, _ range: ClosedRange<Int>?) -> [String: JSONValue?] {
-        [
-            "min\(suffix)": range?.lowerBound == 0 ? nil : bound(range?.lowerBound),
-            "max\(suffix)": bound(range?.upperBound),
-        ]
+    private func bounding(_ suffix: String, _ range: ClosedRange<Int>?) -> JSONSchema {
+        var schema = self
+        schema.keywords["min\(suffix)"] = range?.lowerBound == 0 ? nil : Self.bound(range?.lowerBound)
+        schema.keywords["max\(suffix)"] = Self.bound(range?.upperBound)
+        return schema
     }
 
     // MARK: Collections
 
-    package static func array(of element: APISchema, _ text: String? = nil, count: ClosedRange<Int>? = nil) -> APISchema
+    @_disfavoredOverload
+    package static func array(of element: JSONSchema, _ text: String? = nil, count: ClosedRange<Int>? = nil)
+        -> JSONSchema
     {
-        var others = bounds("Items", count)
-        others["items"] = element.json
-        return APISchema("array", text, others, uses: [element])
+        array(of: element, description: text).bounding("Items", count)
     }
 
-    package static func map(of value: APISchema, _ text: String? = nil) -> APISchema {
-        APISchema("object", text, ["additionalProperties": value.json], uses: [value])
-    }
+    package static func map(of value: JSONSchema, _ text: String?) -> JSONSchema { .map(of: value, description: text) }
 
-    package static func anyOf(_ schemas: [APISchema], _ text: String? = nil) -> APISchema {
-        APISchema(nil, text, ["anyOf": .array(schemas.map(\.json))], uses: schemas)
+    package static func anyOf(_ schemas: [JSONSchema], _ text: String? = nil) -> JSONSchema {
+        JSONSchema(type: nil, text, ["anyOf": .array(schemas.map(\.json))], uses: schemas)
     }
 
     /// An object that can have further members.
     package static func object(_ text: String? = nil, required: APIMembers = [:], optional: APIMembers = [:])
-        -> APISchema
+        -> JSONSchema
     {
-        APISchema("object", text).adding(required: required, optional: optional)
+        JSONSchema(type: "object", text).adding(required: required, optional: optional)
     }
 
     /// An object in a request. It has no further members, and null counts as absent.
-    package static func body(_ text: String? = nil, required: APIMembers = [:], optional: APIMembers = [:]) -> APISchema
+    package static func body(_ text: String? = nil, required: APIMembers = [:], optional: APIMembers = [:])
+        -> JSONSchema
     {
         object(text, required: required, optional: optional).closed.acceptingNull
     }
@@ -185,7 +162,7 @@ package struct APISchema: Sendable, ExpressibleByStringInterpolation {
     // MARK: Changes
 
     /// The object with further members.
-    package func adding(required: APIMembers = [:], optional: APIMembers = [:]) -> APISchema {
+    package func adding(required: APIMembers = [:], optional: APIMembers = [:]) -> JSONSchema {
         let added = required.entries + optional.entries
         var (schema, members) = (self, keywords["properties"]?.members ?? [:])
         for (name, member) in added { members[name] = member.json }
@@ -198,10 +175,10 @@ package struct APISchema: Sendable, ExpressibleByStringInterpolation {
     }
 
     /// The object without further members.
-    package var closed: APISchema { setting("additionalProperties", .bool(false)) }
+    package var closed: JSONSchema { setting("additionalProperties", .bool(false)) }
 
     /// The object whose optional members can be null.
-    package var acceptingNull: APISchema {
+    package var acceptingNull: JSONSchema {
         guard var members = keywords["properties"]?.members else { return self }
         for name in Set(members.keys).subtracting(requiredNames) {
             members[name] = .object(Self.orNull(members[name]?.members ?? [:]))
@@ -209,7 +186,7 @@ package struct APISchema: Sendable, ExpressibleByStringInterpolation {
         return setting("properties", .object(members))
     }
 
-    package var orNull: APISchema {
+    package var orNull: JSONSchema {
         var schema = self
         schema.keywords = Self.orNull(keywords)
         return schema
@@ -227,38 +204,32 @@ package struct APISchema: Sendable, ExpressibleByStringInterpolation {
     }
 
     /// Makes it a component. Generated clients get a type with this name.
-    package func named(_ name: String) -> APISchema {
+    package func named(_ name: String) -> JSONSchema {
         var reference = self
         reference.components[name] = json
         reference.keywords = ["$ref": .string("#/components/schemas/\(name)")]
         return reference
     }
 
-    package func described(_ text: String) -> APISchema { setting("description", .string(text)) }
-    package func examples(_ texts: String...) -> APISchema { setting("examples", .array(texts.map { .string($0) })) }
+    package func described(_ text: String) -> JSONSchema { setting("description", .string(text)) }
+    package func examples(_ texts: String...) -> JSONSchema { setting("examples", .array(texts.map { .string($0) })) }
 
     /// Adds a rare keyword.
-    package func with(_ keyword: String, json: String) -> APISchema {
+    package func with(_ keyword: String, json: String) -> JSONSchema {
         guard let value = try? JSONValue(Array(json.utf8)) else { preconditionFailure("\(json) is not JSON") }
         return setting(keyword, value)
-    }
-
-    private func setting(_ keyword: String, _ value: JSONValue) -> APISchema {
-        var schema = self
-        schema.keywords[keyword] = value
-        return schema
     }
 }
 
 /// Schemas by name, in order.
 package struct APIMembers: Sendable, ExpressibleByDictionaryLiteral {
-    package var entries: [(name: String, schema: APISchema)]
+    package var entries: [(name: String, schema: JSONSchema)]
 
-    package init(_ entries: [(name: String, schema: APISchema)]) { self.entries = entries }
-    package init(dictionaryLiteral entries: (String, APISchema)...) { self.entries = entries.map { ($0.0, $0.1) } }
+    package init(_ entries: [(name: String, schema: JSONSchema)]) { self.entries = entries }
+    package init(dictionaryLiteral entries: (String, JSONSchema)...) { self.entries = entries.map { ($0.0, $0.1) } }
 
     package var names: [String] { entries.map(\.name) }
-    package subscript(name: String) -> APISchema? { entries.first { $0.name == name }?.schema }
+    package subscript(name: String) -> JSONSchema? { entries.first { $0.name == name }?.schema }
 
     package func adding(_ others: APIMembers) -> APIMembers { APIMembers(entries + others.entries) }
 }

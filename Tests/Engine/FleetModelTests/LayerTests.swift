@@ -1,0 +1,60 @@
+import Foundation
+import TestSupport
+import Testing
+
+/// The map in docs/development.md. The build refuses an import that Package.swift does not declare, so these tests read the imports.
+@Suite("Layers")
+struct LayerTests {
+    private struct Target {
+        let group: String
+        var imports: Set<String> = []
+    }
+
+    /// The targets under `Sources`, by the name of their module.
+    private var targets: [String: Target] = [:]
+
+    init() throws {
+        let root = "\(packageRoot)/Sources"
+        for path in try FileManager.default.subpathsOfDirectory(atPath: root) {
+            let parts = path.split(separator: "/").map { String($0) }
+            guard parts.count > 2 else { continue }
+            let name = parts[0] == "Features" && parts[1] != "AllFeatures" ? "\(parts[1])Feature" : parts[1]
+            let imports = path.hasSuffix(".swift") ? try Self.imports(of: "\(root)/\(path)") : []
+            targets[name, default: Target(group: parts[0])].imports.formUnion(imports)
+        }
+    }
+
+    private static func imports(of file: String) throws -> [String] {
+        let statement = #/^(?:@?\w+ )*?import (?:(?:struct|class|enum|protocol|typealias|func|var|let) )?(\w+)/#
+        return try String(contentsOfFile: file, encoding: .utf8).utf8.split(separator: 10)
+            .map { String(Substring($0)) }.filter { strstr($0, "import ") != nil }
+            .compactMap { $0.firstMatch(of: statement).map { String($0.1) } }
+    }
+
+    @Test("A target imports only its own group and the groups above it in the map")
+    func groups() throws {
+        let page = try String(contentsOfFile: "\(packageRoot)/docs/development.md", encoding: .utf8)
+        let table = try #require(page.components(separatedBy: "\n\n").first { $0.hasPrefix("| group |") })
+        let order = table.matches(of: #/\n\| `(\w+)` \|/#).map { String($0.1) }
+        #expect(Set(order) == Set(targets.values.map(\.group)))
+        for (name, target) in targets {
+            let allowed = order.prefix { $0 != target.group } + [target.group]
+            for module in target.imports {
+                guard let group = targets[module]?.group else { continue }
+                #expect(allowed.contains(group), "\(target.group)/\(name) must not import \(group)/\(module)")
+            }
+        }
+    }
+
+    @Test("What a handler needs imports no driver, no other package and nothing that only Linux has")
+    func handlers() throws {
+        let own = ["FleetJobs"] + targets.filter { $0.value.group == "Text" }.keys
+        // These come with Swift. The standard C library has a different name on each system.
+        let standard = ["FoundationEssentials", "Synchronization", "Darwin", "Glibc"]
+        #expect(try #require(targets["FleetJobs"]).imports.contains("JSONText"))
+        for name in own {
+            let others = try #require(targets[name]).imports.subtracting(own + standard)
+            #expect(others.isEmpty, "\(name) must not import \(others.sorted()). Move that code to FleetModel.")
+        }
+    }
+}
