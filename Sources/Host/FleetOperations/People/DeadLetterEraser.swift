@@ -1,0 +1,89 @@
+import AMQPClient
+import FleetBroker
+import FleetConfiguration
+import FleetHost
+import FleetModel
+import FleetStatus
+import FleetStore
+import Logging
+
+/// Removes erased people from the dead-lettered and unroutable messages. The other messages stay unacknowledged, and return to their
+/// queue when the session ends.
+struct DeadLetterEraser {
+    let amqp: AMQPConfiguration
+    let store: FleetStore
+    let logger: Logger
+
+    /// How many messages are in memory at once.
+    private static let batchMax = 32
+    /// How many messages to read if the broker counts none, which it also does for a queue that answers late.
+    private static let uncountedMax = 1_000_000
+
+    func erase(in queue: String) async throws -> [Erasure] {
+        try await DeadLetters.takeTurn(store, patience: .seconds(30)) { renew in try await erase(in: queue, renew) }
+    }
+
+    private func erase(in queue: String, _ renew: () async throws -> Void) async throws -> [Erasure] {
+        try await AMQPSession.withConnection(amqp) { broker in
+            // Later messages are left out, or a queue that keeps growing would never end.
+            var unread =
+                try await broker.queueStatus(queue).map { $0.messages > 0 ? $0.messages : Self.uncountedMax } ?? 0
+            var (removed, kept) = (0, 0)
+            while unread > 0 {
+                var letters: [DeadLetter] = []
+                while letters.count < min(unread, Self.batchMax), let delivery = try await broker.get(queue) {
+                    letters.append(DeadLetter(delivery))
+                }
+                unread = letters.isEmpty ? 0 : unread - letters.count
+                try await renew()
+                let counts = try await erase(letters, broker)
+                (removed, kept) = (removed + counts.removed, kept + counts.kept)
+            }
+            if removed > 0 { try await broker.awaitAcknowledgements(in: queue) }
+            let advice =
+                "messages for others too whose copy the broker refused (\(kept)); make room with 'gaia dead drop'"
+            return [Erasure(queue, .removed, "messages, or the person's entries in them", count: removed)]
+                + (kept > 0 ? [Erasure(queue, .stays, advice)] : [])
+        }
+    }
+
+    private func erase(_ letters: [DeadLetter], _ broker: AMQPSession) async throws -> (removed: Int, kept: Int) {
+        let jobs = letters.map(\.jobs)
+        var verdicts = try await store.screen(Array(jobs.joined()))[...]
+        var (removed, kept) = (0, 0)
+        for (letter, jobs) in zip(letters, jobs) {
+            let own = Array(verdicts.prefix(jobs.count))
+            verdicts.removeFirst(jobs.count)
+            guard let body = letter.body(after: own) else { continue }
+            if body.isEmpty {
+                try await store.noteDeadLetters(.dropped, of: letter.identity.map { [$0] } ?? [])
+            } else {
+                guard let copy = letter.copy(body: body), try await publish(copy) else {
+                    kept += 1
+                    continue
+                }
+            }
+            try await broker.acknowledge(letter.delivery.tag)
+            removed += 1
+        }
+        return (removed, kept)
+    }
+
+    private func publish(_ message: AMQPMessage) async throws -> Bool {
+        let publisher = AMQPPublisher(
+            configuration: amqp, publishTimeout: .seconds(30), logger: logger.quiet(below: .error))
+        return try await publisher.runDuring { await publisher.publish([message]) == [.confirmed] }
+    }
+}
+
+extension DeadLetter {
+    /// This dead letter with another body, and without the explanation, which can quote the old one.
+    fileprivate func copy(body: [UInt8]) -> AMQPMessage? {
+        guard var copy = original else { return nil }
+        (copy.exchange, copy.body) = (FleetBroker.deadExchange, body)
+        copy.properties.headers[JobHeader.reason] = .string(reason)
+        copy.properties.headers[JobHeader.error] = .string("(erased)")
+        copy.properties.headers[JobHeader.queue] = queue.map { .string($0) }
+        return copy
+    }
+}
