@@ -224,7 +224,7 @@ begin
     delete from gaia.scheduled_job where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
     delete from gaia.waiter where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
     delete from gaia.unpublished where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
-    delete from gaia.dependency where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
+    perform gaia.forget_dependencies(the_subsystems, the_keys);
     delete from gaia.signal where (subsystem, key) in (select * from unnest(the_subsystems, the_keys));
     return cardinality(the_keys);
 end $$;

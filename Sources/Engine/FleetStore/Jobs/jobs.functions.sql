@@ -20,6 +20,13 @@ language sql stable as $$
     select jsonb_build_object('kind', kind, 'code', code, 'message', message, 'worker', '', 'at', gaia.time_text(now()))
 $$;
 
+-- Returns the name of a step that has begun and has no result, or null.
+create or replace function gaia.interrupted_step(the_subsystem text, the_key text) returns text
+language plpgsql stable as $$
+begin
+    return (select min(name) from gaia.step where key = the_key and subsystem = the_subsystem and state = 'started');
+end $$;
+
 -- Builds the error for a job that ended, or lost its worker, without a report from its handler. `cause` is 'deadline', 'expired', 'step'
 -- (a step that must not be repeated was interrupted), or else the job's next state.
 create or replace function gaia.error_of(
@@ -37,9 +44,8 @@ language sql stable as $$
                 (select reason from gaia.cancellation where subsystem = the_subsystem and key = the_key),
                 gaia.run_cancel_reason(the_run, false), 'cancelled')
             when 'indeterminate' then 'its worker was lost while it ran, and the job must not be repeated'
-            when 'step' then (
-                select format('the step ''%s'' has begun, has no result, and must not be repeated', min(name))
-                from gaia.step where key = the_key and subsystem = the_subsystem and state = 'started')
+            when 'step' then format(
+                'the step ''%s'' has begun, has no result, and must not be repeated', gaia.interrupted_step(the_subsystem, the_key))
             when 'discarded' then 'its worker was lost three times, the last time while it ran only this job'
             when 'deadline' then 'the job did not finish before its deadline'
             when 'expired' then 'the job expired before a worker started it'

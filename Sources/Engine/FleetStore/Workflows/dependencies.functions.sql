@@ -122,6 +122,13 @@ language sql stable as $$
                 where subsystem = the_subsystem and key = the_key and queued_at < created_at and gaia.may_have_lost(queued_at))
 $$;
 
+-- These jobs were deleted so that new jobs can have their keys. The new jobs must not wait for what the old ones waited for.
+create or replace function gaia.forget_dependencies(subsystems text[], keys text[]) returns void
+language plpgsql as $$
+begin
+    delete from gaia.dependency where (subsystem, key) in (select * from unnest(subsystems, keys));
+end $$;
+
 -- Makes a job that this transaction has just stored wait for the jobs in `after`.
 -- Returns false, and deletes the job, if that would create a cycle.
 create or replace function gaia.make_wait(the_subsystem text, the_key text, after jsonb) returns boolean
