@@ -19,18 +19,57 @@ import PostgresClient
 /// Each capability has a folder. Begin with its `*.tables.sql`, which says what it is for. `*.functions.sql` has the rules that run in
 /// the database, `*.queries.sql` has the statements that programs send, and the Swift files send them or `call` a function.
 ///
-/// | folder | what it has |
-/// |---|---|
-/// | `Jobs` | the states of a job; enqueueing, claims and results. Read this one first |
-/// | `Workers` | leases, the leader's term, and the known job types |
-/// | `Roots` | which directory or bucket each name means, and which workers have it |
-/// | `Control`, `Failures`, `Inspection` | what operators do, what they must look at, and what they can see |
-/// | `Backlog` | priorities, fair shares and groups |
-/// | `Steps`, `Workflows`, `Schedules` | parts of a job, jobs that wait for others, and cron |
-/// | `Locks`, `Limits` | what jobs share across the fleet |
-/// | `History`, `Retention`, `Recovery` | counts over time, deleting and erasing, and lost messages or commits |
-/// | `Roles` | who can call which function, the grants of applications, and the senders of jobs |
-/// | `Database` | migrations, notifications and the outbox |
+/// ## The order of the folders
+///
+/// The SQL of a folder uses only its own functions, views, types and tables, and those of the folders below it. Read `Jobs` first.
+/// `FolderOrderTests` compares the SQL with this drawing and with the table of hooks.
+///
+/// ```
+///  the whole ledger  ┌ Migrations  applying schemas, and who can call which function
+///                    │ Effects     the triggers that tell the other folders about a job's changes
+///                    │ Inspection  what operators can see
+///                    │ Recovery    lost messages and lost commits
+///                    └ Retention   deleting old jobs, and erasing people
+///  what moves jobs   ┌ Schedules   cron
+///                    │ Control     what operators do: resolve, pause, and act in bulk
+///                    │ Publishing  the leader publishes due jobs and stored results
+///                    │ Claims      a worker claims a job, and completes it
+///                    │ Waking      a waiting job continues
+///                    │ Calls       a step enqueues a child job, and waits for it
+///                    └ Retry       a job or a run that has ended runs again
+///  what jobs wait in ┌ Workflows   jobs that wait for other jobs, and runs
+///                    │ Enqueueing  new jobs, and repeats of stored ones
+///                    │ Steps       the recorded parts of a job, its waits, and signals
+///                    └ Backlog     priorities, fair shares and groups
+///  what jobs use     ┌ Failures    discarded jobs by cause, and dead letters
+///                    │ History     counts over time
+///                    │ Logs        what attempts have logged
+///                    │ Limits      rates and concurrency across the fleet
+///                    │ Locks       locks by name
+///                    │ Roles       the grants of applications, and the senders of jobs
+///                    │ Roots       which directory or bucket each name means
+///                    └ People      who is erased, and what is left of a payload without them
+///  the base          ┌ Jobs        a job's row, its states, and requests to cancel or pause it
+///                    │ Outbox      events that the leader publishes
+///                    │ Workers     leases, the leader's term, rising tokens, subsystems and job types
+///                    └ Database    conversions and notifications
+/// ```
+///
+/// Only these hooks are used from a folder below their own:
+///
+/// | hook | used in | why |
+/// |---|---|---|
+/// | `gaia.begin_undo` | `Jobs` | a job that is cancelled while it waits in a step must first undo its steps |
+/// | `gaia.interrupted_step` | `Jobs` | the error of an indeterminate job names the step that has no result |
+/// | `gaia.forget_decoding` | `Jobs` | a restarted job gets a new chance, even if its payload has crashed workers |
+/// | `gaia.break_group_cycles` | `Backlog` | a group can wait for itself through dependencies and calls |
+/// | `gaia.unread_queue` | `Backlog` | a bulk action can count queued jobs only after they have moved to the backlog |
+/// | `gaia.start_child` | `Steps` | a step that calls a job must create it in the same transaction |
+/// | `gaia.is_orphan` | `Steps` | a step must call its child again if only another caller has cancelled it |
+/// | `gaia.forget_dependencies` | `Enqueueing` | a job that reuses a key must not inherit the old job's dependencies |
+/// | `gaia.tick_of` | `Workflows` | a job can wait for a tick of a schedule, whose job does not exist yet |
+///
+/// A folder can also put a trigger on a table below it, as `Effects` does on gaia.job. The lower folder does not know of it.
 ///
 /// Times are compared only with the database's clock.
 package struct FleetStore: Sendable {

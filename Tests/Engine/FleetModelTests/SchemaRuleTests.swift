@@ -7,6 +7,7 @@ import Testing
 @Suite("Rules for SQL")
 struct SchemaRuleTests {
     private static let states = "Engine/FleetStore/Jobs/States/"
+    private static let claims = "Engine/FleetStore/Claims/States/"
 
     /// The statements of all files, without comments. The lab can do what it likes.
     private func statements() throws -> [(path: String, sql: String)] {
@@ -27,13 +28,13 @@ struct SchemaRuleTests {
         return pattern.firstMatch(in: sql, range: NSRange(sql.startIndex..., in: sql)) != nil
     }
 
-    @Test("Only the folder States changes the state of a job")
+    @Test("Only the two folders called States change the state of a job")
     func transitions() throws {
         #expect(try writesState("update gaia.job j set token = 1, state = 'queued' where true"))
         #expect(
             try writesState("insert into gaia.job as j values (1) on conflict do update set (state, token) = (1, 2)"))
         #expect(try !writesState("update gaia.job set token = 1 where key = 'a' returning key, state, token"))
-        for (path, sql) in try statements() where !path.hasPrefix(Self.states) {
+        for (path, sql) in try statements() where !path.hasPrefix(Self.states) && !path.hasPrefix(Self.claims) {
             #expect(try !writesState(sql), "\(path) must call a function of \(Self.states): \(sql.prefix(200))")
         }
     }
