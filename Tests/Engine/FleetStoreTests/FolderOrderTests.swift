@@ -28,7 +28,7 @@ struct FolderOrderTests {
             try Self.captures(#"^/// \| `gaia\.(\w+)` \| `(\w+)` \| \w.* \|$"#, in: overview)
                 .map { Use(name: $0[0], folder: $0[1]) })
         let definition =
-            #"^create (?:or replace |unlogged )?(?:function|procedure|aggregate|view|table|type|domain|sequence) "#
+            #"^create (?:[a-z]+ )*?(?:function|procedure|aggregate|view|table|type|domain|sequence) "#
             + #"(?:if not exists )?gaia\.(\w+)"#
         for path in try FileManager.default.subpathsOfDirectory(atPath: Self.root) where path.hasSuffix(".sql") {
             let folder = String(path.prefix { $0 != "/" })
