@@ -17,7 +17,8 @@ import PostgresClient
 /// ```
 ///
 /// Each capability has a folder. Begin with its `*.tables.sql`, which says what it is for. `*.functions.sql` has the rules that run in
-/// the database, `*.queries.sql` has the statements that programs send, and the Swift files send them or `call` a function.
+/// the database, and `*.queries.sql` has the statements that programs send. `./gaia sql` writes a Swift function for each statement into
+/// `Generated`, and the Swift files of the folder call these.
 ///
 /// ## The order of the folders
 ///

@@ -10,6 +10,9 @@
 -- While we hold that lock, we never wait for a job's row. Functions that applications call never take it. To avoid deadlocks, a statement
 -- that calls the functions below for several subsystems must go through them in name order.
 
+create or replace function gaia.backlog_by_key(the_subsystem text, the_key text) returns setof gaia.backlog
+language sql stable as $$ select * from gaia.backlog where subsystem = the_subsystem and key = the_key offset 0 $$;
+
 -- Reads a subsystem's row of gaia.backlog_clock. Each pick updates that row, so old versions pile up while an old snapshot is open. The
 -- newest is usually last in the index. With `between` instead of `=`, PostgreSQL reads the index backwards and finds that version first.
 create or replace function gaia.clock_of(the_subsystem text) returns setof gaia.backlog_clock

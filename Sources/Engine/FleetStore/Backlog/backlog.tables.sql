@@ -6,8 +6,6 @@
 -- An index here starts with `subsystem` only if a statement needs that. While the table is empty, PostgreSQL can choose such an index to
 -- look up a single job. It would keep that plan as the table grows, and read all rows of the subsystem for each lookup.
 
-create sequence gaia.backlog_position;
-
 -- Jobs that wait in the ledger and not in the broker. A row takes the place of a message: it stays until its job has ended and the
 -- result is published.
 create table gaia.backlog (
@@ -107,9 +105,6 @@ create table gaia.subject_weight (
     weight double precision not null check (weight between 0.01 and 1000),
     primary key (subject, subsystem)
 );
-
--- Rises whenever a limit is removed or reopened. This lets gaia.sweep_backlog notice a limit that was added and removed between two sweeps.
-create sequence gaia.limit_removal;
 
 -- One row for each limit that 'limited' jobs wait for.
 create table gaia.limit_wait (

@@ -174,3 +174,12 @@ begin
     oldest_seconds := case when ready = 0 then 0
         else greatest(0, date_part('epoch', now() - least(stored_since, queued_since, held.since))) end;
 end $$;
+
+-- The slots and jobs of each remote worker by subsystem, which other workers report in `load`. Its subsystems share its slots, so each
+-- has those that the others do not use.
+create or replace view gaia.remote_load as
+select worker.id as worker, served as subsystem, held.own as busy, worker.slots - held.others as slots
+from gaia.worker, unnest(worker.subsystems) served, lateral (
+    select count(*) filter (where subsystem = served) as own, count(*) filter (where subsystem <> served) as others
+    from gaia.backlog where backlog.worker = worker.id and backlog.epoch = worker.epoch) held
+where worker.mode = 'remote' and worker.state <> 'gone';

@@ -17,11 +17,6 @@ begin
         or exists (select from gaia.limit_closed where name between 'sub' and 'typf' and name ~ pattern and until > now());
 end $$;
 
--- Lists the subsystems whose queues a bulk action is waiting for. The action can count only jobs that are in the ledger, so workers must
--- first store the messages that were sent before `cutoff`.
-create or replace view gaia.unread_queue as
-select unnest(unread) as subsystem, cutoff from gaia.bulk_action where has_rows and state = 'counting';
-
 -- Whether all jobs of a subsystem go through the backlog. If not, a job enters the backlog only when it has to wait there.
 create or replace function gaia.uses_backlog(the_subsystem text) returns boolean
 language sql stable as $$

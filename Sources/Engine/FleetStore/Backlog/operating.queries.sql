@@ -207,3 +207,53 @@ from gaia.subsystem, gaia.measure_demand(subsystem, @messages::int8, @consumers:
     ) workers
 ) serving
 where name = @subsystem and (@messages is not null or gaia.uses_backlog(name));
+
+-- name: limitList :many
+-- returns: LimitRecord
+-- null: rate, burst, concurrency, warning, closed_until, reason
+-- Lists, for `gaia limit list`, every name that has a rule, is closed, is in use, or has jobs waiting for it.
+with permit as (
+    select name, sum(held) filter (where gaia.epoch_lives(worker, epoch)) as held,
+        sum(greatest(0, wanted - held)) filter (where gaia.epoch_lives(worker, epoch)) as short
+    from gaia.limit_permit
+    group by name
+), bucket as (
+    select name, rule, gaia.bucket_recent(recent, at, now()) / 10 as used from gaia.limit_bucket
+), running as (
+    -- Counts the running backlog jobs for each subsystem, type and subject limit.
+    select applied.name, count(*) as held
+    from gaia.backlog entry, gaia.limits_of_job(entry.subsystem, entry.type, entry.subject) applied
+    where entry.taken_at is not null
+    group by applied.name
+), known as (
+    select name from gaia.limit_rule
+    union select name from permit
+    union select name from bucket where used > 0.001 and exists (select from gaia.limit_rule where limit_rule.name = bucket.rule)
+    union select name from gaia.limit_closed where until > clock_timestamp()
+    union select name from gaia.limit_wait where exists (select from gaia.backlog where limit_name = limit_wait.name and state = 'limited')
+    union select name from running where exists (select from gaia.limit_rule where name = any (gaia.limit_patterns(running.name)))
+)
+select listed.name, rule.rate, rule.burst, rule.concurrency, coalesce(permit.held, running.held, 0)::int8 as held,
+    coalesce(permit.short, 0)::int8 as short, coalesce(bucket.used, 0)::float8 as used,
+    case when closed.until > clock_timestamp() then closed.until end as closed_until,
+    case when closed.until > clock_timestamp() then closed.reason end as reason,
+    (select count(*) from (
+        select from gaia.backlog where limit_name = listed.name and state = 'limited'
+        union all
+        select from gaia.backlog
+        where listed.name ~ '^(subsystem|type)\.[^*]*$' and subsystem = split_part(listed.name, '.', 2) and state = 'ready'
+          and (listed.name like 'subsystem.%' or type = substr(listed.name, 6))
+        union all
+        select from gaia.backlog
+        where listed.name like 'subject.%' and subsystem = split_part(listed.name, '.', 2) and state = 'ready'
+          and subject = substring(listed.name from '^subject\.[^.]*\.(.+)$')
+        limit 100000) entry) as waiting,
+    case when rule.name is not null then gaia.limit_warning(rule.*) end as warning
+from (
+    select name from known order by not exists (select from gaia.limit_rule where limit_rule.name = known.name), name limit @limit) listed
+left join running on running.name = listed.name
+left join gaia.limit_rule rule on rule.name = listed.name
+left join permit on permit.name = listed.name
+left join bucket on bucket.name = listed.name
+left join gaia.limit_closed closed on closed.name = listed.name
+order by rule.name is null, listed.name;

@@ -27,12 +27,6 @@ begin
             where subsystem = the_subsystem and state = 'away' and not_before is not null order by not_before limit 1)));
 end $$;
 
-create or replace function gaia.ms_until(moment timestamptz) returns bigint
-language plpgsql as $$
-begin
-    return case when moment < 'infinity' then greatest(0, ceil(date_part('epoch', moment - clock_timestamp()) * 1000))::bigint end;
-end $$;
-
 -- Locks the backlog of a subsystem, and sets jobs to 'ready' if their wait for a time or a limit is over.
 create or replace function gaia.wake_backlog(the_subsystem text) returns gaia.backlog_clock
 language plpgsql as $$

@@ -101,3 +101,7 @@ select gaia.bulk_advance(@id, @term);
 
 -- name: bulkTidy :one
 select gaia.bulk_tidy(@term);
+
+-- name: countDependents :one
+-- The number of jobs that wait for one of these jobs to succeed. Each job is given as SUBSYSTEM/KEY.
+select gaia.count_downstream(@jobs, null);

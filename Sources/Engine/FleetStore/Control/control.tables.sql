@@ -1,31 +1,6 @@
--- What operators and services do to jobs: cancel, pause, resolve and retry them, one at a time or in bulk.
+-- What operators do to jobs, one at a time or in bulk, and the record of it.
 --
--- For example, this stops a job in any state, when the caller's transaction commits:
---   select gaia.cancel('api', 'order-17', 'the customer left');
-
--- Requests to cancel a job. Each claim reads this table, so a request that comes before its job cancels the job on arrival.
-create table gaia.cancellation (
-    subsystem text not null,
-    key text not null,
-    requested_at timestamptz not null default now(),
-    reason text not null,
-    -- True if a person or a service asked to cancel this very job. Then only a retry of this specific job runs it again. False if the
-    -- job is cancelled only because its run or its caller was.
-    is_decision boolean not null default true,
-    -- True if the request took effect at once. False if the job was running or not stored yet: the leader then checks on it later.
-    ended_job boolean not null default false,
-    primary key (subsystem, key)
-) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
-create index cancellation_recent on gaia.cancellation (requested_at);
-create index cancellation_open on gaia.cancellation (requested_at) where not ended_job;
-
--- What is paused: a type, a subsystem, or '*' for the whole fleet. Workers read it when they start, when they are notified, and
--- every few seconds.
-create table gaia.pause (
-    scope text primary key,
-    reason text not null default '',
-    since timestamptz not null default now()
-);
+-- For example, an operator retries all jobs that match a filter. That is one row of gaia.bulk_action, which the leader works through.
 
 -- The audit log of operators' actions. We write the row before we act, so no action goes unrecorded.
 create table gaia.operator_action (
@@ -128,10 +103,6 @@ create table gaia.bulk_action (
 );
 create index bulk_action_open on gaia.bulk_action (state) where has_rows;
 create index bulk_action_age on gaia.bulk_action (created_at);
-
--- One line in the preview of a retry: see plans.functions.sql. `action` is 'run', 'repeat', 'keep' or 'leave'.
--- If `step` is null, the line is about the job itself. `other` names the step, job or run that `reason` refers to.
-create type gaia.retry_line as (job text, step text, action text, reason text, other text);
 
 -- The jobs that a bulk action has counted and must still act on. It takes them in the order of `place`.
 create table gaia.bulk_job (

@@ -1,58 +1,4 @@
--- Functions that cancel a job, resolve it, drop it, or end its delay. Each takes effect when the caller's transaction commits.
-
--- Cancels a job in any state. Other services can call it too, in their own transactions.
---   select gaia.cancel('api', 'order-17', 'the customer left');
--- Returns 'cancelled' (the job has ended now), 'requested' (it runs, or it waits in a step and runs once more to undo its steps),
--- 'noted' (there is no such job yet; it is cancelled if it arrives within a week of the first request), or 'finished' (too late).
--- Pass false for `is_decision` if the job is cancelled only because its run, its caller or an upstream job was cancelled.
-create or replace function gaia.cancel(
-    the_subsystem text, the_key text, the_reason text default 'cancelled', is_decision boolean default true) returns text
-language plpgsql as $$
-#variable_conflict use_variable
-declare
-    locked gaia.job;
-    answer pg_catalog.text;
-begin
-    if the_subsystem is null or the_key is null then
-        raise exception 'the subsystem or the key is null; give both' using errcode = 'null_value_not_allowed';
-    end if;
-    the_reason := left(coalesce(the_reason, 'cancelled'), 500);
-    select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
-    if locked.finished_at is not null then
-        return 'finished';
-    end if;
-    -- If the job waits in a step, we do not end it yet. gaia.begin_undo lets it run once more, so that it can undo its steps.
-    if locked.waited_token = locked.token and locked.state <> 'running' and not locked.is_undoing then
-        locked.is_undoing := gaia.begin_undo(locked, the_reason);
-    end if;
-    answer := case
-        when locked.key is null then 'noted' when locked.state = 'running' or locked.is_undoing then 'requested' else 'cancelled' end;
-    if is_decision or answer <> 'cancelled' then
-        insert into gaia.cancellation as earlier (subsystem, key, reason, is_decision, ended_job)
-        values (the_subsystem, the_key, the_reason, is_decision, answer = 'cancelled' or locked.is_undoing is true)
-        on conflict on constraint cancellation_pkey do update
-        set is_decision = earlier.is_decision or excluded.is_decision, ended_job = excluded.ended_job
-        where excluded.is_decision > earlier.is_decision or excluded.ended_job > earlier.ended_job;
-    end if;
-    if answer = 'cancelled' then
-        perform gaia.end_job(the_subsystem, the_key, 'cancelled', gaia.new_error('cancelled', 'cancelled', the_reason));
-    end if;
-    return answer;
-end $$;
-
--- Cancels a job that the leader has locked, and never waits for another lock. If an open transaction has locked the job's row in
--- gaia.cancellation (it cancelled the job before the job existed), we change nothing and return false.
-create or replace function gaia.cancel_at_once(
-    the_subsystem text, the_key text, the_reason text, the_code text default 'cancelled', is_decision boolean default false) returns boolean
-language plpgsql set lock_timeout = '1ms' as $$
-begin
-    if gaia.cancel(the_subsystem, the_key, the_reason, is_decision) = 'cancelled' and the_code <> 'cancelled' then
-        update gaia.job set errors = jsonb_set(errors, '{-1,code}', to_jsonb(the_code)) where subsystem = the_subsystem and key = the_key;
-    end if;
-    return true;
-exception when lock_not_available then
-    return false;
-end $$;
+-- Functions that resolve a job, or end its delay. Each takes effect when the caller's transaction commits.
 
 -- Applies an operator's decision to an indeterminate step of a locked job: a step that has begun and has no result.
 -- If `the_step` is null, the decision is about the whole job. We then change nothing, but refuse 'succeeded' if a step is indeterminate.
@@ -142,25 +88,12 @@ begin
     return 'resolved';
 end $$;
 
--- Drops discarded jobs: they leave the list of discarded jobs, but stay in gaia.job until they age out. Returns the jobs that it has
--- dropped. This function locks the jobs itself.
-create or replace function gaia.drop_jobs(subsystems text[], keys text[]) returns table (subsystem text, key text)
-language plpgsql as $$
-#variable_conflict use_column
-declare
-    places constant tid[] := array(
-        select locked.ctid from (select * from unnest(subsystems, keys) as given (subsystem, key) order by subsystem, key) given, lateral (
-            select ctid from gaia.job
-            where subsystem = given.subsystem and key = given.key and state = 'discarded' and not is_dropped for no key update) locked);
-begin
-    return query
-    with dropped as (
-        update gaia.job set is_dropped = true where ctid = any (places) returning subsystem, key
-    ), unlisted as (
-        delete from gaia.discarded_job using dropped where discarded_job.subsystem = dropped.subsystem and discarded_job.key = dropped.key
-    )
-    select * from dropped;
-end $$;
+-- Whether a job waits only for a time, so that gaia.run_now can end its wait: it is delayed, waits for a retry, or sleeps.
+create or replace function gaia.can_run_now(job gaia.job) returns boolean
+language sql stable as $$
+    select (job.state in ('scheduled', 'retrying') and job.not_before > now()
+        and (job.waits_for is null or gaia.wait_of(job.subsystem, job.key, job.waits_for) = 'sleeping')) is true
+$$;
 
 -- Makes a job due now if it is delayed, waits for its next attempt, or sleeps in a step. Returns false if it does not wait for a time.
 -- Raises invalid_parameter_value (22023) if the job waits only for signals or calls, because it would wait again at once.

@@ -9,6 +9,8 @@
 --
 -- The triggers run only at the commit, so a transaction that stays open or rolls back does not suppress other notifications. They keep no
 -- session state, so they work behind a pooler. If the commit that would send 'more' fails, the listener's regular poll finds the work.
+--
+-- Each table that notifies has a trigger called `notify`. `create or replace` does not work for deferred triggers, so we drop it first.
 
 -- Notifies the channel that the trigger's argument names, unless two other commits are doing so. Keep this short: PostgreSQL prepares
 -- each expression again in each transaction. The bytes of the lock classes spell "GAN1" and "GAN2".
@@ -26,27 +28,3 @@ begin
     end if;
     return null;
 end $$;
-
--- `create or replace` does not work for deferred triggers, so we drop each one first.
-drop trigger if exists notify on gaia.scheduled_job;
-create constraint trigger notify after insert or update of due_at on gaia.scheduled_job initially deferred
--- A job with a delay of less than a second notifies too, because the leader's next poll would be too late for it.
-for each row when (new.due_at <= now() or new.reason = 'scheduled' and new.due_at < now() + interval '1 second')
-execute function gaia.notify_at_commit('gaia_scheduled_job');
-
-drop trigger if exists notify on gaia.wake;
-create constraint trigger notify after insert on gaia.wake initially deferred
-for each row when (current_setting('gaia.follows_wakes', true) is distinct from 'on') execute function gaia.notify_at_commit('gaia_wake');
-
-drop trigger if exists notify on gaia.outbox;
-create constraint trigger notify after insert on gaia.outbox initially deferred
-for each row execute function gaia.notify_at_commit('gaia_outbox');
-
--- Notify workers even if the cancelled job is not running: one may be claiming it right now, or its message may be in a paused queue.
-drop trigger if exists notify on gaia.cancellation;
-create constraint trigger notify after insert or update of requested_at on gaia.cancellation initially deferred
-for each row execute function gaia.notify_at_commit('gaia_control');
-
-drop trigger if exists notify on gaia.run_cancellation;
-create constraint trigger notify after insert or update of includes_cleanup on gaia.run_cancellation initially deferred
-for each row execute function gaia.notify_at_commit('gaia_control');

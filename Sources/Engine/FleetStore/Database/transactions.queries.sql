@@ -12,11 +12,6 @@ select set_config('lock_timeout', '1s', true);
 -- Commits without waiting for the disk. We use it for changes to the backlog, which gaia.sweep_backlog repairs if a crash loses them.
 select set_config('synchronous_commit', 'off', true);
 
--- name: writable :one
--- Whether the database accepts writes. For a role that cannot write anyway we return true, so it later gets a clear permission error.
-select current_setting('transaction_read_only') = 'off'
-    or not coalesce(has_table_privilege(to_regclass('gaia.worker'), 'insert'), false) as writable;
-
 -- name: now :one
 select now();
 

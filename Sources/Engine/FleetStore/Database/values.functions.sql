@@ -19,32 +19,6 @@ language sql immutable as $$ select (extract(epoch from span) * 1000)::bigint $$
 create or replace function gaia.text_hash(value text) returns bytea
 language sql stable as $$ select sha256(convert_to(value, 'UTF8')) $$;
 
--- Returns the newest of a job's errors. All its members are null if there is none. To decide by it, use gaia.why_ended.
-create or replace function gaia.last_error(errors jsonb) returns gaia.job_error
-language sql immutable as $$
-    select row(
-        errors -> -1 ->> 'kind', errors -> -1 ->> 'code', errors -> -1 ->> 'message', (errors -> -1 ->> 'attempt')::integer,
-        errors -> -1 ->> 'worker', errors -> -1 ->> 'at', errors -> -1 ->> 'step')::gaia.job_error
-$$;
-
--- Returns why a job was discarded or cancelled. It is 'other' if no rule depends on the reason, or if the job is in another state.
--- A handler can fail with any code. So a reason that only the ledger can find does not count if a worker has reported it.
-create or replace function gaia.why_ended(state text, errors jsonb) returns gaia.end_reason
-language sql immutable as $$
-    select case state
-        when 'discarded' then case (gaia.last_error(errors)).code
-            when 'deadline' then 'deadline'::gaia.end_reason
-            when 'step.undecodable' then 'undecodable-step'
-            when 'expired' then case when (gaia.last_error(errors)).worker <> '' then 'other' else 'expired'::gaia.end_reason end
-            when 'cycle' then case when (gaia.last_error(errors)).worker <> '' then 'other' else 'cycle'::gaia.end_reason end
-            else 'other' end
-        when 'cancelled' then case (gaia.last_error(errors)).code
-            when 'not-needed' then 'not-needed'::gaia.end_reason
-            when 'erased' then 'erased'
-            else 'other' end
-        else 'other' end
-$$;
-
 -- Returns a job's last error for its published result, without the internal fields 'at', 'claimed_at', 'release', 'lost' and 'step'.
 create or replace function gaia.result_error(errors jsonb) returns jsonb
 language sql immutable as $$ select (errors -> -1) - array['at', 'claimed_at', 'release', 'lost', 'step'] $$;
@@ -72,3 +46,17 @@ end $$;
 -- What an error records about the attempt that it ended: when that was claimed, and by which release.
 create or replace function gaia.claim_note(claimed_at timestamptz, release text) returns jsonb
 language sql stable as $$ select jsonb_strip_nulls(jsonb_build_object('claimed_at', gaia.time_text(claimed_at), 'release', release)) $$;
+
+create or replace function gaia.ms_until(moment timestamptz) returns bigint
+language plpgsql as $$
+begin
+    return case when moment < 'infinity' then greatest(0, ceil(date_part('epoch', moment - clock_timestamp()) * 1000))::bigint end;
+end $$;
+
+-- Parses a payload as JSON. PostgreSQL cannot read "\u0000" or half of a surrogate pair, so we first replace those with U+FFFD.
+create or replace function gaia.readable_json(payload text) returns json
+language sql immutable as $$
+    select case when strpos(payload, '\u') = 0 then payload
+        else regexp_replace(
+            payload, '\\u0000|\\ud[89ab]\w\w(?!\\ud[c-f])|(?<!\\ud[89ab]..)\\ud[c-f]\w\w', '\\ufffd', 'gi') end::json
+$$;

@@ -1,5 +1,11 @@
 -- Groups discarded jobs by cause. Jobs with the same type, error code and host share a cause; similar error messages form its subgroups.
 
+create or replace function gaia.discarded_by_key(the_subsystem text, the_key text) returns setof gaia.discarded_job
+language sql stable as $$ select * from gaia.discarded_job where subsystem = the_subsystem and key = the_key offset 0 $$;
+
+create or replace function gaia.dead_letter_by_key(the_subsystem text, the_key text) returns setof gaia.dead_letter
+language sql stable as $$ select * from gaia.dead_letter where subsystem = the_subsystem and key = the_key offset 0 $$;
+
 -- Returns the host and port that a job has called. We use `url` or `host` in the payload, or else the first URL in the error message.
 create or replace function gaia.failure_host(payload text, message text) returns text
 language plpgsql immutable as $$
@@ -254,4 +260,34 @@ begin
         from unnest(subsystems, keys) as given (subsystem, key),
             lateral (select encode(gaia.text_hash(subsystem || '/' || key), 'hex') as prefix) job,
             lateral (select name from gaia.decoding where name > prefix and name < prefix || 'g' for update skip locked) noted));
+end $$;
+
+-- Whether a person has decided that a job must not run again: they cancelled it, dropped it, or resolved it as discarded.
+create or replace function gaia.is_given_up(job gaia.job) returns boolean
+language plpgsql stable as $$
+begin
+    return case job.state
+        when 'cancelled' then exists (select from gaia.cancellation where subsystem = job.subsystem and key = job.key and is_decision)
+        when 'discarded' then job.is_dropped
+        else false end;
+end $$;
+
+-- Drops discarded jobs: they leave the list of discarded jobs, but stay in gaia.job until they age out. Returns the jobs that it has
+-- dropped. This function locks the jobs itself.
+create or replace function gaia.drop_jobs(subsystems text[], keys text[]) returns table (subsystem text, key text)
+language plpgsql as $$
+#variable_conflict use_column
+declare
+    places constant tid[] := array(
+        select locked.ctid from (select * from unnest(subsystems, keys) as given (subsystem, key) order by subsystem, key) given, lateral (
+            select ctid from gaia.job
+            where subsystem = given.subsystem and key = given.key and state = 'discarded' and not is_dropped for no key update) locked);
+begin
+    return query
+    with dropped as (
+        update gaia.job set is_dropped = true where ctid = any (places) returning subsystem, key
+    ), unlisted as (
+        delete from gaia.discarded_job using dropped where discarded_job.subsystem = dropped.subsystem and discarded_job.key = dropped.key
+    )
+    select * from dropped;
 end $$;

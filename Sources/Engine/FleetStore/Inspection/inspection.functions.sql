@@ -1,20 +1,5 @@
 -- What a job waits for, as people see it, and how many jobs wait.
 
--- Says how a job waits. For upstream jobs: 'waiting' or 'blocked'. In a step: 'sleeping', 'awaiting-signal' or 'awaiting-call'. Else null.
-create or replace function gaia.wait_of(the_subsystem text, the_key text, waits_for text) returns text
-language sql stable as $$
-    select case waits_for
-        when 'jobs' then case when gaia.is_blocked(the_subsystem, the_key) then 'blocked' else 'waiting' end
-        when 'step' then gaia.step_wait_of(the_subsystem, the_key) end
-$$;
-
--- Whether a job waits only for a time, so that gaia.run_now can end its wait: it is delayed, waits for a retry, or sleeps.
-create or replace function gaia.can_run_now(job gaia.job) returns boolean
-language sql stable as $$
-    select (job.state in ('scheduled', 'retrying') and job.not_before > now()
-        and (job.waits_for is null or gaia.wait_of(job.subsystem, job.key, job.waits_for) = 'sleeping')) is true
-$$;
-
 -- Counts the scheduled jobs. We leave out 'recheck' rows, because they belong to jobs that are running.
 -- Millions of jobs can be scheduled, so above 10,000 we return PostgreSQL's estimate.
 create or replace function gaia.scheduled_count() returns bigint

@@ -388,3 +388,35 @@ order by cause = 'crash', lost_since limit 1;
 -- name: askReports :count
 -- Asks all workers to renew their leases now, since a renewal reports what they have done.
 select pg_notify(@channel, '');
+
+-- name: undecidedJobs :many
+-- returns: UndecidedJob
+-- null: type, token, since, message, blocked_run
+-- Lists jobs that wait for an operator's decision, the oldest first: indeterminate jobs, and failures that block a group or other jobs.
+with blocked as materialized (
+    select distinct on (subsystem, key) *
+    from (select * from gaia.dependency where state = 'blocked' order by subsystem, key limit @dependencies_max) sample
+), listed as (
+    (select subsystem, key from gaia.indeterminate_job order by subsystem, key limit @each_kind_max)
+    union
+    select entry.subsystem, entry.key from gaia.backlog_clock clock, gaia.blocked_jobs(clock.subsystem, @each_kind_max) entry
+    union
+    -- One failure can block a long chain of jobs. The decision is about the start of the chain, which is not blocked itself.
+    (select upstream_subsystem, upstream_key from blocked except select subsystem, key from blocked
+        order by 1, 2 limit @each_kind_max)
+)
+select listed.subsystem, listed.key, coalesce(job.state, 'dead-lettered') as state, job.type, job.token, job.finished_at as since,
+    left((gaia.last_error(job.errors)).message, 500) as message, gaia.blocks_group(job) is true as blocks_group,
+    dependent.key is not null as blocks_jobs, case when dependent.run = job.run then job.run end as blocked_run,
+    array(select name from gaia.steps_of(job.subsystem, job.key) step where job.steps_started > 0 and step.state = 'started'
+        order by number) as started_steps
+from listed
+left join gaia.job_by_key(listed.subsystem, listed.key) job on true
+left join lateral (
+    select waiting.key, waiting.run
+    from gaia.dependencies_on(listed.subsystem || '/' || listed.key) dependency,
+        gaia.job_by_key(dependency.subsystem, dependency.key) waiting
+    where dependency.state = 'blocked' limit 1
+) dependent on true
+where job.state = 'indeterminate' or gaia.blocks_group(job) or dependent.key is not null and coalesce(job.state = 'discarded', true)
+order by job.finished_at, listed.subsystem, listed.key;

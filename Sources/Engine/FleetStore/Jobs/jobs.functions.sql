@@ -1,5 +1,31 @@
 -- The rules that all statements about jobs share.
 
+-- Returns the newest of a job's errors. All its members are null if there is none. To decide by it, use gaia.why_ended.
+create or replace function gaia.last_error(errors jsonb) returns gaia.job_error
+language sql immutable as $$
+    select row(
+        errors -> -1 ->> 'kind', errors -> -1 ->> 'code', errors -> -1 ->> 'message', (errors -> -1 ->> 'attempt')::integer,
+        errors -> -1 ->> 'worker', errors -> -1 ->> 'at', errors -> -1 ->> 'step')::gaia.job_error
+$$;
+
+-- Returns why a job was discarded or cancelled. It is 'other' if no rule depends on the reason, or if the job is in another state.
+-- A handler can fail with any code. So a reason that only the ledger can find does not count if a worker has reported it.
+create or replace function gaia.why_ended(state text, errors jsonb) returns gaia.end_reason
+language sql immutable as $$
+    select case state
+        when 'discarded' then case (gaia.last_error(errors)).code
+            when 'deadline' then 'deadline'::gaia.end_reason
+            when 'step.undecodable' then 'undecodable-step'
+            when 'expired' then case when (gaia.last_error(errors)).worker <> '' then 'other' else 'expired'::gaia.end_reason end
+            when 'cycle' then case when (gaia.last_error(errors)).worker <> '' then 'other' else 'cycle'::gaia.end_reason end
+            else 'other' end
+        when 'cancelled' then case (gaia.last_error(errors)).code
+            when 'not-needed' then 'not-needed'::gaia.end_reason
+            when 'erased' then 'erased'
+            else 'other' end
+        else 'other' end
+$$;
+
 -- Appends an error to a job's list of errors. A job can fail without end, for example if it is throttled every minute, and each update
 -- copies the whole list. So we keep at most 50 errors: the first one and the latest 49.
 create or replace function gaia.with_error(errors jsonb, error jsonb) returns jsonb
@@ -19,13 +45,6 @@ create or replace function gaia.new_error(kind text, code text, message text) re
 language sql stable as $$
     select jsonb_build_object('kind', kind, 'code', code, 'message', message, 'worker', '', 'at', gaia.time_text(now()))
 $$;
-
--- Returns the name of a step that has begun and has no result, or null.
-create or replace function gaia.interrupted_step(the_subsystem text, the_key text) returns text
-language plpgsql stable as $$
-begin
-    return (select min(name) from gaia.step where key = the_key and subsystem = the_subsystem and state = 'started');
-end $$;
 
 -- Builds the error for a job that ended, or lost its worker, without a report from its handler. `cause` is 'deadline', 'expired', 'step'
 -- (a step that must not be repeated was interrupted), or else the job's next state.
@@ -99,3 +118,65 @@ begin
             where (subsystem, key, reply_to, correlation_id) = (given.subsystem, given.key, given.queue, given.id)
             for update skip locked) locked));
 end $$;
+
+-- Gives each named step a new revision: the suffix of its idempotency key. With a counter, we could get 'order~2', which might be
+-- another job's key. So we use a random number.
+create or replace function gaia.with_revision(revisions jsonb, names text[]) returns jsonb
+language sql as $$
+    select coalesce(revisions, '{}') || coalesce(jsonb_object_agg(name, 100000000 + floor(random() * 900000000)::integer), '{}')
+    from unnest(names) name
+$$;
+
+-- Returns the suffix, such as '~518302941', that makes an idempotency key new after a retry changed the payload or repeated a step.
+-- `name` is the name of a step, or '' for the job itself.
+create or replace function gaia.revision_suffix(revisions jsonb, name text) returns text
+language sql immutable as $$ select coalesce('~' || (revisions ->> name), '') $$;
+
+-- Returns when a message was published, or '-infinity' if `sent` is missing or implausible. `sent` is by the producer's or broker's clock.
+create or replace function gaia.publish_time(sent timestamptz) returns timestamptz
+language sql stable as $$
+    select case when now() - sent between interval '-1 second' and interval '90 days' then least(sent, now()) else '-infinity' end
+$$;
+
+-- Returns how many microseconds a job waited for its first attempt, or null if this is a later attempt. If the job's message had no publish
+-- time, we count from when the job was stored.
+create or replace function gaia.first_wait(created timestamptz, queued timestamptz, started timestamptz, claimed timestamptz)
+returns bigint
+language sql immutable as $$
+    select case when started = claimed then
+        (date_part('epoch', started - case when isfinite(queued) then queued else nullif(created, started) end) * 1e6)::bigint end
+$$;
+
+-- Whether any job of this run is still within its retention time. We check the newest job first, since its time is likely to end last.
+create or replace function gaia.is_run_kept(the_run text) returns boolean
+language plpgsql stable as $$
+begin
+    perform from gaia.job where run = the_run and not outlived order by created_at desc limit 1;
+    return found;
+end $$;
+
+-- Asks the leader to check, after this transaction commits, whether a job can continue.
+create or replace function gaia.wake_later(the_subsystem text, the_key text) returns void
+language plpgsql as $$
+begin
+    insert into gaia.wake (subsystem, key) values (the_subsystem, the_key);
+end $$;
+
+drop trigger if exists notify on gaia.wake;
+create constraint trigger notify after insert on gaia.wake initially deferred
+for each row when (current_setting('gaia.follows_wakes', true) is distinct from 'on') execute function gaia.notify_at_commit('gaia_wake');
+
+-- Tells the leader that a job is due: see notifying.functions.sql.
+drop trigger if exists notify on gaia.scheduled_job;
+create constraint trigger notify after insert or update of due_at on gaia.scheduled_job initially deferred
+-- A job with a delay of less than a second notifies too, because the leader's next poll would be too late for it.
+for each row when (new.due_at <= now() or new.reason = 'scheduled' and new.due_at < now() + interval '1 second')
+execute function gaia.notify_at_commit('gaia_scheduled_job');
+
+-- Lists the distinct epochs that have 'recheck' rows in gaia.scheduled_job. The recursion needs only one index lookup for each epoch.
+create or replace recursive view gaia.rechecked_epoch (worker, epoch) as
+    (select worker, epoch from gaia.scheduled_job where worker is not null order by worker, epoch limit 1)
+    union all
+    select next.* from rechecked_epoch previous, lateral (
+        select worker, epoch from gaia.scheduled_job
+        where worker is not null and (worker, epoch) > (previous.worker, previous.epoch) order by worker, epoch limit 1) next;

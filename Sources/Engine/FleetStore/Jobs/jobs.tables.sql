@@ -217,3 +217,16 @@ create table gaia.unpublished (
     constraint unpublished_time check (is_given_up = (due_at is null))
 ) with (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index unpublished_due on gaia.unpublished (due_at);
+
+-- The leader's to-do list. A row says that something happened that this job may be waiting for, such as a signal.
+create table gaia.wake (
+    id bigserial primary key,
+    subsystem text not null,
+    key text not null,
+    -- The upstream job whose dependency the leader must check. If null, the leader checks the job's own waits: see gaia.wake_job.
+    upstream_subsystem text,
+    upstream_key text
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
+
+-- Numbers jobs in the order of their arrival, for gaia.backlog and for gaia.job.group_position.
+create sequence gaia.backlog_position;

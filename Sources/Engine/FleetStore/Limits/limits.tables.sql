@@ -67,3 +67,6 @@ create table gaia.limit_permit (
     primary key (name, worker)
 ) with (fillfactor = 50, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index limit_permit_worker on gaia.limit_permit (worker);
+
+-- Rises whenever a limit is removed or reopened. This lets gaia.sweep_backlog notice a limit that was added and removed between two sweeps.
+create sequence gaia.limit_removal;

@@ -14,38 +14,6 @@ language sql immutable as $$
         else 'details' end
 $$;
 
--- Hashes a payload so that spacing and key order do not matter. If jsonb cannot store the payload, or would expand a number to thousands
--- of digits, we hash the plain text instead.
-create or replace function gaia.content_hash(payload text) returns bytea
-language plpgsql immutable strict as $$
-declare
-    string constant pg_catalog.text := '"(?:[^"\\]|\\.)*"';
-    huge_exponent constant pg_catalog.text := '[eE][-+]?0*[1-9][0-9]{3}';
-    content pg_catalog.text := payload;
-begin
-    if payload !~ huge_exponent or regexp_replace(payload, string, '', 'g') !~ huge_exponent then
-        content := payload::jsonb::text;
-        -- jsonb keeps the zeros at the end of a fraction, so 1.50 and 1.5 would differ.
-        if content ~ '\.[0-9]*0[],}]' then
-            content := regexp_replace(content, '(' || string || ')|(?:(\.[0-9]*[1-9])|\.)0+([],}])', '\1\2\3', 'g');
-        end if;
-    end if;
-    return gaia.text_hash(content);
-exception when data_exception or program_limit_exceeded then
-    return gaia.text_hash(payload);
-end $$;
-
--- Whether the payload `given` matches that of a stored job, of which retention has kept only the `hash`. For an erased job, we ignore the
--- entries of erased people.
-create or replace function gaia.repeats_removed(the_type text, is_erased boolean, hash bytea, given text) returns boolean
-language plpgsql as $$
-begin
-    if is_erased then
-        return coalesce(hash in (sha256('{}'), gaia.content_hash(gaia.without_erased(the_type, null, given))), false);
-    end if;
-    return coalesce(hash in (gaia.content_hash(given), gaia.text_hash(given)), false);
-end $$;
-
 -- Says whether retention must keep a finished job. `is_needed`: keep all of it. `is_key_needed`: keep its row, but its details can go.
 -- A cancelled job of a run can run again, if that run is retried. PostgreSQL inlines this function: keep it one stable statement.
 create or replace function gaia.need_for(the_subsystem text, the_key text) returns table (is_needed boolean, is_key_needed boolean)

@@ -58,3 +58,15 @@ begin
     end if;
     update gaia.worker set roots = reports where id = the_worker and roots is distinct from reports;
 end $$;
+
+-- Whether a live worker runs jobs of this type. If a worker serves a subsystem but reports none of its types, we assume that it runs all.
+-- - the_roots: the worker must also have these roots.
+create or replace function gaia.is_served(the_type text, the_roots text[] default '{}') returns boolean
+language sql stable as $$
+    select exists (
+        select from gaia.worker, split_part(the_type, '.', 1) as subsystem
+        where state = 'live' and lease_until > now() and mode <> 'intake' and subsystem = any (subsystems)
+          and (types ? the_type or not exists (select from jsonb_object_keys(types) handled where starts_with(handled, subsystem || '.')))
+          and (the_roots = '{}'
+            or not exists (select from gaia.compare_roots(worker.roots) where lacks = any (the_roots))))
+$$;

@@ -147,3 +147,7 @@ select to_char(now() at time zone name, 'YYYY-MM-DD HH24:MI') as local_now from 
 -- name: zoneNames :many
 -- The time zones that the database knows.
 select name from pg_timezone_names order by name;
+
+-- name: subsystemFairSchedule :optional
+-- Returns a schedule of this subsystem whose jobs have a priority or a group, and so need the mode 'fair'.
+select name from gaia.cron where split_part(type, '.', 1) = @subsystem and (priority <> 0 or group_name is not null) order by name limit 1;

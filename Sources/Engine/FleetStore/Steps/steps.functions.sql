@@ -3,6 +3,13 @@
 -- Whoever changes the steps of a job locks that job's row first, and an attempt must also have the job's current token. So a new attempt
 -- sees every step that an older one will ever record. gaia.write_step takes that lock, and passes the row to its parts as `locked`.
 
+create or replace function gaia.steps_of(the_subsystem text, the_key text) returns setof gaia.step
+language sql stable as $$ select * from gaia.step where subsystem = the_subsystem and key = the_key offset 0 $$;
+
+-- The steps that have called a job.
+create or replace function gaia.calls_of(the_subsystem text, the_key text) returns setof gaia.step
+language sql stable as $$ select * from gaia.step where child_subsystem = the_subsystem and child_key = the_key offset 0 $$;
+
 -- Returns the limits on one job's steps, signals and calls. `StepLimit` in Swift has the same numbers. We use plpgsql, because PostgreSQL
 -- would plan a `language sql` function again for every step.
 create or replace function gaia.step_limits(
@@ -308,4 +315,25 @@ begin
         select coalesce(max(number), 0), count(*) filter (where state = 'started'), coalesce(sum(octet_length(output)), 0)
         from gaia.step where key = the_key and subsystem = the_subsystem)
     where subsystem = the_subsystem and key = the_key;
+end $$;
+
+-- Whether the handler has caught the failure of this step, and gone on to another step. A retry does not run such a step again.
+-- `steps` is the number of steps that the job has now.
+create or replace function gaia.is_caught(step gaia.step, steps integer) returns boolean
+language sql immutable as $$ select coalesce(step.steps_before < steps, false) $$;
+
+-- Removes the texts of an erased job from its log, its steps, its signals and the steps that have called it.
+create or replace function gaia.erase_steps(job gaia.job) returns void
+language plpgsql as $$
+begin
+    delete from gaia.job_log where key = job.key and subsystem = job.subsystem;
+    update gaia.step set state = 'erased', output = null
+    where key = job.key and subsystem = job.subsystem and state = 'succeeded' and output <> 'null';
+    update gaia.step set output = gaia.erased_output(state, output)
+    where key = job.key and subsystem = job.subsystem and output <> gaia.erased_output(state, output);
+    update gaia.signal set payload = null where key = job.key and subsystem = job.subsystem and payload <> 'null';
+    if job.is_called then
+        update gaia.step set output = gaia.erased_output(state, output)
+        where child_key = job.key and child_subsystem = job.subsystem and output <> gaia.erased_output(state, output);
+    end if;
 end $$;

@@ -13,11 +13,6 @@ order by number;
 -- name: finishedSteps :many
 select name, kind, state, output from gaia.step where key = @key and subsystem = @subsystem and finished_at is not null;
 
--- name: suspend :count
--- Decides when to wake the jobs whose attempts ended to wait in a step. Run it after `SQL.complete`, in the same transaction.
-select gaia.suspend(subsystem, key, token)
-from unnest(@subsystems::text[], @keys::text[], @tokens::int8[]) as given (subsystem, key, token);
-
 -- name: sendSignal :one
 -- @job is SUBSYSTEM/KEY.
 select gaia.send_signal(@job, @name, @payload, @key);
@@ -31,8 +26,3 @@ select distinct on (signal) signal, number || '-' || gaia.microseconds(started_a
 from gaia.awaited_steps(@subsystem, @key) where kind = 'signal'
 order by signal, number
 limit @limit;
-
--- name: followWakes :optional
--- null: failure
-with round as materialized (select gaia.follow_wakes(@limit) as outcome from gaia.leader where term = @term)
-select (outcome).followed, (outcome).has_more, (outcome).failure from round;

@@ -61,13 +61,3 @@ create table gaia.signal (
     primary key (key, subsystem, signal_key)
 );
 create index signal_early on gaia.signal (sent_at) where is_early;
-
--- The leader's to-do list. A row says that something happened that this job may be waiting for, such as a signal.
-create table gaia.wake (
-    id bigserial primary key,
-    subsystem text not null,
-    key text not null,
-    -- The upstream job whose dependency the leader must check. If null, the leader checks the job's own waits: see gaia.wake_job.
-    upstream_subsystem text,
-    upstream_key text
-) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);

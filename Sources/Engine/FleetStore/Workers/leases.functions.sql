@@ -1,4 +1,4 @@
--- Tells how busy a worker is, whether its epoch has ended, and if so, how.
+-- Tells whether a worker's epoch has ended, and if so, how.
 
 -- Lists the advisory locks that are held in this database and have a (class, key) pair, such as those of the workers and the leader.
 create or replace view gaia.advisory_lock as
@@ -6,15 +6,6 @@ select pid, classid::bigint as class, objid::bigint as key
 from pg_locks
 where locktype = 'advisory' and granted and objsubid = 2
   and database = (select oid from pg_database where datname = current_database());
-
--- The slots and jobs of each remote worker by subsystem, which other workers report in `load`. Its subsystems share its slots, so each
--- has those that the others do not use.
-create or replace view gaia.remote_load as
-select worker.id as worker, served as subsystem, held.own as busy, worker.slots - held.others as slots
-from gaia.worker, unnest(worker.subsystems) served, lateral (
-    select count(*) filter (where subsystem = served) as own, count(*) filter (where subsystem <> served) as others
-    from gaia.backlog where backlog.worker = worker.id and backlog.epoch = worker.epoch) held
-where worker.mode = 'remote' and worker.state <> 'gone';
 
 -- Whether the worker is still in this epoch, and so still owns the jobs that it claimed in it.
 create or replace function gaia.epoch_lives(the_worker bigint, the_epoch integer) returns boolean
@@ -35,11 +26,3 @@ language sql stable as $$
     select gaia.has_left(the_worker, the_epoch) or exists (
         select from gaia.worker where id = the_worker and (state <> 'gone' and epoch > the_epoch or epoch > the_epoch + 1))
 $$;
-
--- Lists the distinct epochs that have 'recheck' rows in gaia.scheduled_job. The recursion needs only one index lookup for each epoch.
-create or replace recursive view gaia.rechecked_epoch (worker, epoch) as
-    (select worker, epoch from gaia.scheduled_job where worker is not null order by worker, epoch limit 1)
-    union all
-    select next.* from rechecked_epoch previous, lateral (
-        select worker, epoch from gaia.scheduled_job
-        where worker is not null and (worker, epoch) > (previous.worker, previous.epoch) order by worker, epoch limit 1) next;

@@ -94,27 +94,7 @@ where id = @worker and epoch = @epoch and state <> 'gone' and exists (select fro
   and (renewed_at = @renewed_at
     or has_lock and not exists (select from gaia.advisory_lock where class = @lock_class::bigint and key = worker.id % 4294967296));
 
--- name: orphaned :count
--- Finds the 'recheck' rows of jobs whose worker's epoch has ended, and makes them due, so that the leader publishes those jobs again. It
--- runs in every round of the leader, because such a row can be added just after the epoch ends. Locked rows wait for the next round.
-update gaia.scheduled_job set due_at = now()
-where ctid = any (array(
-    select recheck.* from gaia.rechecked_epoch owner, lateral (
-        select ctid from gaia.scheduled_job where worker = owner.worker and epoch = owner.epoch and due_at > now() and reason = 'recheck'
-        order by due_at for update skip locked) recheck
-    where not gaia.epoch_lives(owner.worker, owner.epoch) and exists (select from gaia.leader where term = @term)));
-
--- name: postponeRechecks :count
--- Postpones 'recheck' rows that are nearly due, if their jobs still run on a live worker. Publishing such a job again would be useless.
--- @recheck_ms: the time until the next recheck.
-update gaia.scheduled_job set due_at = now() + gaia.from_ms(@recheck_ms::int8)
-where ctid = any (array(
-    select recheck.* from gaia.rechecked_epoch owner, lateral (
-        select ctid from gaia.scheduled_job recheck
-        where worker = owner.worker and epoch = owner.epoch and reason = 'recheck'
-          and due_at > now() and due_at < now() + gaia.from_ms(@recheck_ms::int8 / 3)
-          and exists (
-            select from gaia.job_by_key(recheck.subsystem, recheck.key) job
-            where (job.state, job.worker, job.epoch) = ('running', owner.worker, owner.epoch))
-        order by due_at for update skip locked) recheck
-    where gaia.epoch_lives(owner.worker, owner.epoch) and exists (select from gaia.leader where term = @term)));
+-- name: writable :one
+-- Whether the database accepts writes. For a role that cannot write anyway we return true, so it later gets a clear permission error.
+select current_setting('transaction_read_only') = 'off'
+    or not coalesce(has_table_privilege(to_regclass('gaia.worker'), 'insert'), false) as writable;

@@ -64,32 +64,6 @@ where types ->> @type::text is not null
 union all
 select schema, false from gaia.job_type where name = @type::text and schema is distinct from @schema::text;
 
--- name: needsSubsystem :one
--- null: worker, schedule, job, intake
--- Finds what still uses a subsystem. Returns one worker that serves it, one schedule, one waiting job and one intake, or null for each.
-select
-    (select name from gaia.worker where state <> 'gone' and mode <> 'intake' and @subsystem = any (subsystems)
-        order by id limit 1) as worker,
-    (select name from gaia.cron where split_part(type, '.', 1) = @subsystem order by name limit 1) as schedule,
-    coalesce(
-        (select key from gaia.scheduled_job where subsystem = @subsystem order by key limit 1),
-        (select key from gaia.backlog where subsystem = @subsystem limit 1),
-        (select key from gaia.open_dependency where subsystem = @subsystem order by key limit 1),
-        (select key from gaia.indeterminate_job where subsystem = @subsystem order by key limit 1)) as job,
-    (select name from gaia.worker where state <> 'gone' and mode = 'intake' and @subsystem = any (subsystems) and lease_until > now()
-        limit 1) as intake;
-
--- name: forgetTypes :one
--- Removes a type, or a subsystem with all its types. The subsystem's row in gaia.backlog_clock stays, so its groups never reuse a token.
-with subsystems as (
-    delete from gaia.subsystem where name = @name returning 1
-), weights as (
-    delete from gaia.subject_weight where subsystem = @name
-), types as (
-    delete from gaia.job_type where name = @name or split_part(name, '.', 1) = @name returning 1
-)
-select (select count(*) from subsystems) + (select count(*) from types) as forgotten;
-
 -- name: subsystemSetMode :one
 -- Sets a subsystem's mode. If remote workers serve the subsystem, we refuse any mode but 'fair'.
 with changed as (
@@ -114,10 +88,6 @@ select pg_notify('gaia_control', '')::text;
 -- null: @span_ms
 -- Marks a subsystem as being removed for @span_ms. Null ends the mark.
 update gaia.subsystem set removing_until = now() + gaia.from_ms(@span_ms::int8) where name = @subsystem;
-
--- name: subsystemFairSchedule :optional
--- Returns a schedule of this subsystem whose jobs have a priority or a group, and so need the mode 'fair'.
-select name from gaia.cron where split_part(type, '.', 1) = @subsystem and (priority <> 0 or group_name is not null) order by name limit 1;
 
 -- name: knownSubsystems :many
 select name from gaia.known_subsystem order by name;

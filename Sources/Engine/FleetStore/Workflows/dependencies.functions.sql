@@ -5,6 +5,18 @@
 --
 -- Whoever changes the dependencies of a job locks that job's row first. So nobody can add a dependency while the leader makes the job due.
 
+-- Returns a job's dependencies: one row for each upstream job.
+create or replace function gaia.dependencies_of(the_subsystem text, the_key text) returns setof gaia.dependency
+language sql stable as $$ select * from gaia.dependency where subsystem = the_subsystem and key = the_key offset 0 $$;
+
+-- Returns the dependencies of `job` (SUBSYSTEM/KEY) whose upstream job, or a job further upstream, has not succeeded yet.
+create or replace function gaia.pending_dependencies_of(job text) returns setof gaia.dependency
+language sql stable as $$ select * from gaia.dependency where subsystem || '/' || key = job and progress <> 'done' offset 0 $$;
+
+-- Returns the dependencies of other jobs on `job` (SUBSYSTEM/KEY).
+create or replace function gaia.dependencies_on(job text) returns setof gaia.dependency
+language sql stable as $$ select * from gaia.dependency where upstream_subsystem || '/' || upstream_key = job offset 0 $$;
+
 -- The dependencies that keep a job waiting now. We write `not in` on purpose: if the condition matched that of the partial index
 -- dependency_open, the planner could read that whole index.
 create or replace view gaia.open_dependency as

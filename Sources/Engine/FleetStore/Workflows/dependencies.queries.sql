@@ -166,7 +166,3 @@ with recursive way (subsystem, key, next_subsystem, next_key, depth) as (
     where way.depth < 10000
 )
 select subsystem, key, next_subsystem, next_key from way where depth > 0 order by depth desc limit 1;
-
--- name: countDependents :one
--- The number of jobs that wait for one of these jobs to succeed. Each job is given as SUBSYSTEM/KEY.
-select gaia.count_downstream(@jobs, null);

@@ -49,6 +49,14 @@ begin
     return exists (select from gaia.dependency where subsystem = the_subsystem and key = the_key and state = 'blocked');
 end $$;
 
+-- Says how a job waits. For upstream jobs: 'waiting' or 'blocked'. In a step: 'sleeping', 'awaiting-signal' or 'awaiting-call'. Else null.
+create or replace function gaia.wait_of(the_subsystem text, the_key text, waits_for text) returns text
+language sql stable as $$
+    select case waits_for
+        when 'jobs' then case when gaia.is_blocked(the_subsystem, the_key) then 'blocked' else 'waiting' end
+        when 'step' then gaia.step_wait_of(the_subsystem, the_key) end
+$$;
+
 -- Whether a job was skipped: it runs only after a failure, and nothing failed. We store that as 'cancelled' with the code 'not-needed'.
 create or replace function gaia.is_not_needed(state text, errors jsonb) returns boolean
 language sql immutable as $$ select gaia.why_ended(state, errors) = 'not-needed' $$;
@@ -101,17 +109,6 @@ begin
     order by progress limit 1;
     return case when least_progress in ('busy', 'ignored') then least_progress
         when least_progress is null and stored.has_ended_well then 'done' else 'stopped' end;
-end $$;
-
--- Reads the time from a cron job's key, such as 'cron/backup/2026-05-01T03:00Z'. Null for other keys, or if the schedule does not exist.
-create or replace function gaia.tick_of(the_subsystem text, the_key text) returns timestamptz
-language plpgsql stable as $$
-declare
-    parts constant text[] := regexp_match(the_key, '^cron/(.+)/([0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}Z)$');
-begin
-    return (select parts[2]::timestamptz from gaia.cron where name = parts[1] and split_part(type, '.', 1) = the_subsystem);
-exception when data_exception then
-    return null;
 end $$;
 
 -- Computes the new state of a dependency from the ledger. PostgreSQL inlines this function, so keep it one stable SQL statement.
@@ -387,4 +384,55 @@ begin
     set acyclic = not is_cycle, state = case when is_cycle then 'closed' else state end,
         progress = case when is_cycle then 'done' else progress end
     where (subsystem, key, upstream_subsystem, upstream_key) = (the_subsystem, the_key, its_subsystem, its_key);
+end $$;
+
+-- Returns the jobs that an unfinished job waits for: its dependencies, the children it has called, and the first job of its group.
+create or replace function gaia.awaited_jobs(the_subsystem text, the_key text) returns table (subsystem text, key text)
+language sql stable as $$
+    select upstream_subsystem, upstream_key from gaia.open_dependency where subsystem = the_subsystem and key = the_key
+    union all
+    select child_subsystem, child_key from gaia.awaited_steps(the_subsystem, the_key) where kind = 'call'
+    union all
+    select the_subsystem, gaia.group_head(the_subsystem, group_name) from gaia.job
+    where subsystem = the_subsystem and key = the_key and finished_at is null and group_name is not null
+      and gaia.group_head(the_subsystem, group_name) <> the_key
+$$;
+
+-- Breaks deadlocks in groups. The first job of a group can wait, through other jobs, for a later job of that group, so neither can start.
+-- No single enqueue can see such a cycle, so the leader checks a few groups in each round, using at most 2 % of its time. If it finds a
+-- cycle, it discards the group's first job. That job then blocks its group like any failed job, and an alarm reports it.
+create or replace function gaia.break_group_cycles(the_subsystem text) returns void
+language plpgsql as $$
+declare
+    began constant timestamptz := clock_timestamp();
+    the_group text := (
+        select checked_group from gaia.backlog_clock
+        where subsystem = the_subsystem and (check_at <= now() or check_at > now() + interval '1 minute'));
+    head text;
+    behind text;
+begin
+    if the_group is null then
+        return;
+    end if;
+    while the_group is not null and clock_timestamp() < began + interval '20 milliseconds' loop
+        select min(group_name) into the_group from gaia.backlog
+        where subsystem = the_subsystem and group_name > the_group and state in ('new', 'behind');
+        head := gaia.group_head(the_subsystem, the_group);
+        continue when not exists (select from gaia.job where subsystem = the_subsystem and key = head and state = 'scheduled');
+        with recursive awaited (subsystem, key, waiter) as (
+            select *, null::text from gaia.awaited_jobs(the_subsystem, head)
+            union
+            select next.*, case when (next.subsystem, next.key) = (the_subsystem, head) then awaited.subsystem || '/' || awaited.key end
+            from awaited, gaia.awaited_jobs(awaited.subsystem, awaited.key) next
+        )
+        select min(waiter) into behind from (select * from awaited limit 10000) part;
+        continue when behind is null;
+        perform from gaia.job where subsystem = the_subsystem and key = head and state = 'scheduled' for no key update skip locked;
+        continue when not found;
+        perform gaia.end_job(the_subsystem, head, 'discarded', gaia.new_error('permanent', 'cycle', format(
+            'it waits for %s, which cannot start before it has ended; a retry puts it at the end of its group', behind)));
+    end loop;
+    update gaia.backlog_clock set checked_group = coalesce(the_group, ''), check_at = began + (clock_timestamp() - began) * 50
+    where subsystem = the_subsystem
+      and (the_group is not null or checked_group <> '' or clock_timestamp() > began + interval '20 milliseconds');
 end $$;

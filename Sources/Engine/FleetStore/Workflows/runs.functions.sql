@@ -10,14 +10,17 @@
 create or replace function gaia.jobs_of_run(the_run text) returns setof gaia.job
 language sql stable as $$ select * from gaia.job where run = the_run offset 0 $$;
 
--- Raises an error unless `run` is a valid name for a run. `Job.flaw(inRun:)` in Swift has the same rule.
-create or replace function gaia.check_run(run text) returns void
-language plpgsql immutable as $$
+-- Whether any caller still needs a child's result: the caller is waiting for it, or has stopped and would call it again in a retry.
+-- With `heeds_people`, we ignore callers that a person has cancelled, dropped or resolved as discarded.
+create or replace function gaia.is_wanted(child gaia.job, heeds_people boolean) returns boolean
+language plpgsql stable as $$
 begin
-    if (octet_length(run) between 1 and 200 and run !~ '[\x01-\x1f\x7f]') is not true then
-        raise exception 'the name of a run must be 1 to 200 bytes of printable text; hash a longer one'
-            using errcode = 'invalid_parameter_value';
-    end if;
+    return exists (
+        select from gaia.calls_of(child.subsystem, child.key) step, gaia.job_by_key(step.subsystem, step.key) caller
+        where case
+            when caller.state = 'succeeded' or gaia.is_caught(step, caller.steps) or heeds_people and gaia.is_given_up(caller) then false
+            when caller.finished_at is null then step.finished_at is null
+            else not caller.is_child or gaia.is_wanted(caller, heeds_people) end);
 end $$;
 
 -- Returns the state that we show for a job in the summary of its run. It adds states such as 'skipped': see `RunSummary.counts`.
@@ -42,14 +45,6 @@ language sql stable set enable_seqscan = off set jit = off as $$
         select * from gaia.dependencies_of(given.subsystem, given.key) where not is_call and plan_token is null limit each_max) dependency
     limit rows_max
 $$;
-
--- Whether any job of this run is still within its retention time. We check the newest job first, since its time is likely to end last.
-create or replace function gaia.is_run_kept(the_run text) returns boolean
-language plpgsql stable as $$
-begin
-    perform from gaia.job where run = the_run and not outlived order by created_at desc limit 1;
-    return found;
-end $$;
 
 -- Cancels a locked job if its run is cancelled, and returns whether it has done so.
 create or replace function gaia.cancel_with_run(locked gaia.job) returns boolean

@@ -90,11 +90,3 @@ select subsystem, key, place from gaia.upstream_jobs(@subsystems, @keys, @each_m
 -- name: runCancel :one
 -- returns: RunCancelAnswer
 select is_known, cancelled, requested, spared, is_complete from gaia.cancel_run(@run, @reason, @includes_cleanup);
-
--- name: runBusyJob :one
--- null: job
-select gaia.busy_job(@run) as job;
-
--- name: runRetry :one
--- null: busy_job
-select outcome, retried, was_cancelled, busy_job from gaia.retry_run(@run, @repeated_jobs);

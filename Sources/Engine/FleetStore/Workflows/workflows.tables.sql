@@ -40,19 +40,3 @@ create index dependency_open on gaia.dependency (subsystem, key, upstream_subsys
 create index dependency_progress on gaia.dependency ((subsystem || '/' || key), progress) where progress <> 'done';
 create index dependency_on_failure on gaia.dependency ((subsystem || '/' || key)) where on_failure;
 create index dependency_blocked on gaia.dependency (subsystem, key) where state = 'blocked';
-
--- Requests to cancel a run: see runs.functions.sql.
-create table gaia.run_cancellation (
-    -- The SHA-256 of the run's name. We look requests up by this hash, so they still apply after an erasure has cleared `run`.
-    hash bytea primary key,
-    run text,
-    requested_at timestamptz not null default now(),
-    reason text not null,
-    includes_cleanup boolean not null,
-    -- The leader cancels the run's jobs page by page. `sweep_at` is when the next page is due, and `swept_*` is the last job it has seen.
-    sweep_at timestamptz not null default now(),
-    swept_time timestamptz not null default '-infinity',
-    swept_subsystem text not null default '',
-    swept_key text not null default ''
-);
-create index run_cancellation_due on gaia.run_cancellation (sweep_at) where run is not null;

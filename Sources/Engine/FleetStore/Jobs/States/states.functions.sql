@@ -1,5 +1,5 @@
--- The states of a job, and its transitions. A job gets its first state when it is stored. After that, only the files of this folder write
--- its state. docs/reference/states.md is generated from the three tables below.
+-- The states of a job, and its transitions. A job gets its first state when it is stored. After that, only this folder and Claims/States
+-- write its state. docs/reference/states.md is generated from the three tables below.
 --
 -- | state         | the job
 -- | scheduled     | waits for its first attempt, or to go on after a wait
@@ -34,8 +34,9 @@
 -- it, and it is 'running'. If that attempt fails, the job is 'retrying' until it is due again. If the next one succeeds, it is 'succeeded'.
 --
 -- This file has the transitions that workers do not make. Their callers must have locked the jobs, unless a comment says otherwise.
--- The workers' statements are in states.queries.sql, the rules for claims and lost workers in claims.functions.sql, and the triggers in
--- effects.functions.sql. A "scheduled row" is a row of gaia.scheduled_job: it tells the leader when to publish a job.
+-- The workers' statements are in states.queries.sql, the rules for claims in claims.functions.sql, those for lost workers in
+-- rescue.functions.sql, and the triggers in effects.functions.sql.
+-- A "scheduled row" is a row of gaia.scheduled_job: it tells the leader when to publish a job.
 
 -- Makes due jobs 'queued'. A job whose worker was lost stays 'running', so that its next claim notices the loss and handles it.
 -- - has_message: true if the jobs were just published to the broker, false if they were added to the backlog.

@@ -1,7 +1,6 @@
--- Tables for deleting data: old jobs, and the data of people who ask to be erased.
+-- The people who have asked to be erased, and where payloads name people.
 --
--- For example, `gaia forget zoe` adds a row to gaia.erased_person, and removes her data from her jobs. Retention needs no table of its own:
--- it finds old jobs through the index job_kept.
+-- For example, `gaia forget zoe` adds a row to gaia.erased_person, and removes her data from her jobs: see erasing.functions.sql.
 
 -- Says where a job type's payload has a person's id: in the JSON field `member`. If `list` is set, we look in each entry of that array.
 create table gaia.person_field (type text primary key, member text not null, list text);

@@ -1,6 +1,4 @@
--- What people see of jobs and of the fleet: searches, explanations, logs and counts.
---
--- For example, `gaia job explain api/order-17` runs `SQL.explain`, and puts the job's worker, schedule and locks into sentences.
+-- The logs of jobs.
 
 -- What the attempts of a job have logged: see logs.queries.sql.
 create table gaia.job_log (

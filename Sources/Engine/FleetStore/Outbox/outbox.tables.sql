@@ -1,7 +1,7 @@
--- What all capabilities share: migrations, notifications, and the outbox for events.
+-- The outbox: events that are published if their transaction commits.
 --
--- For example, a transaction that blocks a job adds the event job.blocked to gaia.outbox. Its commit notifies the leader, which
--- publishes the event.
+-- For example, a transaction that blocks a job adds the event job.blocked to gaia.outbox. Its commit notifies the leader, which publishes
+-- the event.
 
 -- Events that must not be lost. A transaction writes them with the change that they report. The leading dispatcher publishes them
 -- to gaia.events, and deletes them when the broker has confirmed them. So each is published at least once.

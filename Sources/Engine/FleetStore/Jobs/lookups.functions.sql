@@ -5,7 +5,8 @@
 -- `FleetStore.keyed` rule out most such plans. Three idioms rule out the others, and `PlanTests` checks the result:
 --
 -- - `offset 0` makes PostgreSQL run a subquery as it is written: once for each outer row, and only with its own conditions. The functions
---   below are such subqueries, and PostgreSQL inlines them. For example, this always takes one index lookup for each key:
+--   below are such subqueries, and PostgreSQL inlines them. Other folders have such lookups for their own tables.
+--   For example, this always takes one index lookup for each key:
 --       select job.state from unnest(keys) as given (key), gaia.job_by_key('api', given.key) job;
 -- - `ctid` is the physical address of a row. An update or a delete cannot join its table laterally, so we look up the addresses first, and
 --   write `where ctid = any (…)`. Lock the rows in that lookup, or a concurrent update could move them. If the table's primary key begins
@@ -30,33 +31,5 @@ end $$;
 create or replace function gaia.scheduled_by_key(the_subsystem text, the_key text) returns setof gaia.scheduled_job
 language sql stable as $$ select * from gaia.scheduled_job where subsystem = the_subsystem and key = the_key offset 0 $$;
 
-create or replace function gaia.backlog_by_key(the_subsystem text, the_key text) returns setof gaia.backlog
-language sql stable as $$ select * from gaia.backlog where subsystem = the_subsystem and key = the_key offset 0 $$;
-
 create or replace function gaia.cancellation_by_key(the_subsystem text, the_key text) returns setof gaia.cancellation
 language sql stable as $$ select * from gaia.cancellation where subsystem = the_subsystem and key = the_key offset 0 $$;
-
-create or replace function gaia.discarded_by_key(the_subsystem text, the_key text) returns setof gaia.discarded_job
-language sql stable as $$ select * from gaia.discarded_job where subsystem = the_subsystem and key = the_key offset 0 $$;
-
-create or replace function gaia.dead_letter_by_key(the_subsystem text, the_key text) returns setof gaia.dead_letter
-language sql stable as $$ select * from gaia.dead_letter where subsystem = the_subsystem and key = the_key offset 0 $$;
-
-create or replace function gaia.steps_of(the_subsystem text, the_key text) returns setof gaia.step
-language sql stable as $$ select * from gaia.step where subsystem = the_subsystem and key = the_key offset 0 $$;
-
--- The steps that have called a job.
-create or replace function gaia.calls_of(the_subsystem text, the_key text) returns setof gaia.step
-language sql stable as $$ select * from gaia.step where child_subsystem = the_subsystem and child_key = the_key offset 0 $$;
-
--- Returns a job's dependencies: one row for each upstream job.
-create or replace function gaia.dependencies_of(the_subsystem text, the_key text) returns setof gaia.dependency
-language sql stable as $$ select * from gaia.dependency where subsystem = the_subsystem and key = the_key offset 0 $$;
-
--- Returns the dependencies of `job` (SUBSYSTEM/KEY) whose upstream job, or a job further upstream, has not succeeded yet.
-create or replace function gaia.pending_dependencies_of(job text) returns setof gaia.dependency
-language sql stable as $$ select * from gaia.dependency where subsystem || '/' || key = job and progress <> 'done' offset 0 $$;
-
--- Returns the dependencies of other jobs on `job` (SUBSYSTEM/KEY).
-create or replace function gaia.dependencies_on(job text) returns setof gaia.dependency
-language sql stable as $$ select * from gaia.dependency where upstream_subsystem || '/' || upstream_key = job offset 0 $$;

@@ -3,39 +3,11 @@
 -- gaia.judge_retry decides which jobs run again, for the retry itself, its preview (plans.functions.sql) and our advice to operators.
 -- It follows rules 1, 2 and 5 of docs/guarantees.md: we keep what has succeeded, respect decisions, and treat a run as one unit.
 
--- Returns the suffix, such as '~518302941', that makes an idempotency key new after a retry changed the payload or repeated a step.
--- `name` is the name of a step, or '' for the job itself.
-create or replace function gaia.revision_suffix(revisions jsonb, name text) returns text
-language sql immutable as $$ select coalesce('~' || (revisions ->> name), '') $$;
-
--- Gives each named step a new revision: the suffix of its idempotency key. With a counter, we could get 'order~2', which might be
--- another job's key. So we use a random number.
-create or replace function gaia.with_revision(revisions jsonb, names text[]) returns jsonb
-language sql as $$
-    select coalesce(revisions, '{}') || coalesce(jsonb_object_agg(name, 100000000 + floor(random() * 900000000)::integer), '{}')
-    from unnest(names) name
-$$;
-
--- Whether the handler has caught the failure of this step, and gone on to another step. A retry does not run such a step again.
--- `steps` is the number of steps that the job has now.
-create or replace function gaia.is_caught(step gaia.step, steps integer) returns boolean
-language sql immutable as $$ select coalesce(step.steps_before < steps, false) $$;
-
 -- Whether the handler caught the failure of this step, ran other steps such as a refund, and then failed with the same error.
 create or replace function gaia.is_thrown_again(job gaia.job, step gaia.step) returns boolean
 language sql stable as $$
     select (job.state = 'discarded' and gaia.is_caught(step, job.steps) and (gaia.last_error(job.errors)).step = step.name) is true
 $$;
-
--- Whether a person has decided that a job must not run again: they cancelled it, dropped it, or resolved it as discarded.
-create or replace function gaia.is_given_up(job gaia.job) returns boolean
-language plpgsql stable as $$
-begin
-    return case job.state
-        when 'cancelled' then exists (select from gaia.cancellation where subsystem = job.subsystem and key = job.key and is_decision)
-        when 'discarded' then job.is_dropped
-        else false end;
-end $$;
 
 -- Whether a job that must not be repeated was cancelled while its handler ran.
 create or replace function gaia.may_have_run(job gaia.job) returns boolean
@@ -46,19 +18,6 @@ $$;
 -- Whether a job has stopped before it had undone all its steps. A retry then lets it finish undoing them.
 create or replace function gaia.goes_on_undoing(job gaia.job) returns boolean
 language sql immutable as $$ select job.is_undoing and job.state <> 'cancelled' $$;
-
--- Whether any caller still needs a child's result: the caller is waiting for it, or has stopped and would call it again in a retry.
--- With `heeds_people`, we ignore callers that a person has cancelled, dropped or resolved as discarded.
-create or replace function gaia.is_wanted(child gaia.job, heeds_people boolean) returns boolean
-language plpgsql stable as $$
-begin
-    return exists (
-        select from gaia.calls_of(child.subsystem, child.key) step, gaia.job_by_key(step.subsystem, step.key) caller
-        where case
-            when caller.state = 'succeeded' or gaia.is_caught(step, caller.steps) or heeds_people and gaia.is_given_up(caller) then false
-            when caller.finished_at is null then step.finished_at is null
-            else not caller.is_child or gaia.is_wanted(caller, heeds_people) end);
-end $$;
 
 -- Returns why a job cannot be retried, or null. We check only the job and its children. `other` names the step, job or run in the way.
 -- - is_named: the operator asked for this specific job. That overrides earlier decisions, such as a cancellation.

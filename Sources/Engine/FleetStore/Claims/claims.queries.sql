@@ -98,3 +98,60 @@ with freed as materialized (
     where scheduled_job.subsystem = freed.subsystem and scheduled_job.key = freed.key and reason = 'recheck'
 )
 select count(*) from freed;
+
+-- name: lockJob :count
+-- Locks a job before `SQL.refuse` runs in the same transaction. If that statement had to wait for the lock, its snapshot would miss a
+-- worker or a backlog row that was added during the wait.
+select from gaia.job where subsystem = @subsystem and key = @key for no key update;
+
+-- name: refuse :optional
+-- null: @payloads, @reply_to, @correlation_id, output, error
+-- Handles a message that no worker can run, because its payload is invalid or its type has no handler. If the message belongs to a stored
+-- job, we discard that job; otherwise it would stay queued forever. We leave the job as it is if another claim owns it, if it is not due,
+-- or if it is a different job with the same key.
+-- @payloads: the payload in two forms, as received and as it would be stored. Null if it was too large to read.
+with seen as materialized (
+    select job.*, case
+            when job.state in ('scheduled', 'retrying') and job.not_before > now() then 'waiting'
+            when job.state = 'running' and not gaia.is_takeable(job) then 'running'
+            else 'ours'
+        end as verdict
+    from gaia.job
+    where job.subsystem = @subsystem and job.key = @key and job.type = @type
+      and case when job.details_removed
+        then exists (select from unnest(@payloads::text[]) given where gaia.repeats_removed(job.type, job.erased, job.payload_hash, given))
+        else job.payload = any (@payloads::text[]) or @payloads::text[] is null and octet_length(job.payload) = @payload_bytes::int8
+        or case when job.erased and job.state in ('succeeded', 'cancelled')
+            then gaia.repeats_erased(job.type, job.payload, @payloads[1]) end end
+    for no key update
+), scheduled as (
+    -- If the database's clock was set back, a message can arrive before its job is due, so we must publish the job again later. The leader
+    -- may be about to delete the scheduled row, but keeps a row whose due time has changed. So we shift that time slightly.
+    update gaia.scheduled_job set due_at = scheduled_job.due_at + interval '1 microsecond'
+    from seen
+    where seen.verdict = 'waiting' and scheduled_job.subsystem = seen.subsystem and scheduled_job.key = seen.key
+), sealed as (
+    update gaia.job set payload_hash = gaia.text_hash(job.payload)
+    from seen
+    where job.subsystem = seen.subsystem and job.key = seen.key and seen.verdict = 'ours' and seen.finished_at is null
+    returning job.attempt
+), ended as materialized (
+    select 'discarded' as state, now() as finished_at, jsonb_build_array(error) as errors,
+        -- The worker that takes a backlog row removes it. If none has taken this job's row, the leader must publish the result and do so.
+        gaia.end_job(
+            @subsystem, @key, 'discarded', error,
+            publishes => exists (select from gaia.backlog_by_key(@subsystem, @key) where taken_at is null))::text
+    from sealed, lateral (select @error::jsonb || jsonb_build_object('attempt', attempt, 'at', gaia.time_text(now()))) refusal (error)
+), noted as (
+    -- The message may repeat the job with a different reply address. Save the job's own address in gaia.waiter, so it gets the result too.
+    insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
+    select @subsystem, @key, reply_to, coalesce(correlation_id, key)
+    from seen
+    where verdict = 'ours' and reply_to is not null
+      and (reply_to, coalesce(correlation_id, key)) is distinct from (@reply_to::text, coalesce(@correlation_id::text, @key::text))
+    on conflict do nothing
+)
+select coalesce(ended.state, seen.state) as state, seen.attempt, coalesce(ended.finished_at, seen.finished_at) as finished_at, seen.output,
+    gaia.result_error(coalesce(ended.errors, seen.errors))::text as error, ended.state is not null as is_new
+from seen left join ended on true
+where seen.verdict = 'ours';

@@ -54,6 +54,16 @@ begin
     end if;
 end $$;
 
+-- Raises an error unless `run` is a valid name for a run. `Job.flaw(inRun:)` in Swift has the same rule.
+create or replace function gaia.check_run(run text) returns void
+language plpgsql immutable as $$
+begin
+    if (octet_length(run) between 1 and 200 and run !~ '[\x01-\x1f\x7f]') is not true then
+        raise exception 'the name of a run must be 1 to 200 bytes of printable text; hash a longer one'
+            using errcode = 'invalid_parameter_value';
+    end if;
+end $$;
+
 -- Adds a queue that gets the job's result, now or when the job ends. We do not lock the job, because the caller's transaction can be long.
 create or replace function gaia.add_waiter(the_subsystem text, the_key text, the_queue text, the_id text) returns void
 language plpgsql as $$

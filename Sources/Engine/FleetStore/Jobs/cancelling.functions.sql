@@ -1,0 +1,64 @@
+-- Cancels a job. It takes effect when the caller's transaction commits.
+
+-- Cancels a job in any state. Other services can call it too, in their own transactions.
+--   select gaia.cancel('api', 'order-17', 'the customer left');
+-- Returns 'cancelled' (the job has ended now), 'requested' (it runs, or it waits in a step and runs once more to undo its steps),
+-- 'noted' (there is no such job yet; it is cancelled if it arrives within a week of the first request), or 'finished' (too late).
+-- Pass false for `is_decision` if the job is cancelled only because its run, its caller or an upstream job was cancelled.
+create or replace function gaia.cancel(
+    the_subsystem text, the_key text, the_reason text default 'cancelled', is_decision boolean default true) returns text
+language plpgsql as $$
+#variable_conflict use_variable
+declare
+    locked gaia.job;
+    answer pg_catalog.text;
+begin
+    if the_subsystem is null or the_key is null then
+        raise exception 'the subsystem or the key is null; give both' using errcode = 'null_value_not_allowed';
+    end if;
+    the_reason := left(coalesce(the_reason, 'cancelled'), 500);
+    select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    if locked.finished_at is not null then
+        return 'finished';
+    end if;
+    -- If the job waits in a step, we do not end it yet. gaia.begin_undo lets it run once more, so that it can undo its steps.
+    if locked.waited_token = locked.token and locked.state <> 'running' and not locked.is_undoing then
+        locked.is_undoing := gaia.begin_undo(locked, the_reason);
+    end if;
+    answer := case
+        when locked.key is null then 'noted' when locked.state = 'running' or locked.is_undoing then 'requested' else 'cancelled' end;
+    if is_decision or answer <> 'cancelled' then
+        insert into gaia.cancellation as earlier (subsystem, key, reason, is_decision, ended_job)
+        values (the_subsystem, the_key, the_reason, is_decision, answer = 'cancelled' or locked.is_undoing is true)
+        on conflict on constraint cancellation_pkey do update
+        set is_decision = earlier.is_decision or excluded.is_decision, ended_job = excluded.ended_job
+        where excluded.is_decision > earlier.is_decision or excluded.ended_job > earlier.ended_job;
+    end if;
+    if answer = 'cancelled' then
+        perform gaia.end_job(the_subsystem, the_key, 'cancelled', gaia.new_error('cancelled', 'cancelled', the_reason));
+    end if;
+    return answer;
+end $$;
+
+-- Cancels a job that the leader has locked, and never waits for another lock. If an open transaction has locked the job's row in
+-- gaia.cancellation (it cancelled the job before the job existed), we change nothing and return false.
+create or replace function gaia.cancel_at_once(
+    the_subsystem text, the_key text, the_reason text, the_code text default 'cancelled', is_decision boolean default false) returns boolean
+language plpgsql set lock_timeout = '1ms' as $$
+begin
+    if gaia.cancel(the_subsystem, the_key, the_reason, is_decision) = 'cancelled' and the_code <> 'cancelled' then
+        update gaia.job set errors = jsonb_set(errors, '{-1,code}', to_jsonb(the_code)) where subsystem = the_subsystem and key = the_key;
+    end if;
+    return true;
+exception when lock_not_available then
+    return false;
+end $$;
+
+-- Notify workers even if the cancelled job is not running: one may be claiming it right now, or its message may be in a paused queue.
+drop trigger if exists notify on gaia.cancellation;
+create constraint trigger notify after insert or update of requested_at on gaia.cancellation initially deferred
+for each row execute function gaia.notify_at_commit('gaia_control');
+
+drop trigger if exists notify on gaia.run_cancellation;
+create constraint trigger notify after insert or update of includes_cleanup on gaia.run_cancellation initially deferred
+for each row execute function gaia.notify_at_commit('gaia_control');

@@ -1,0 +1,44 @@
+-- How operators retry a job. The rules are in retry.functions.sql.
+
+-- name: retry :one
+-- null: @payload, @token
+-- @payload: a new payload. @token: the fencing token that the operator saw.
+select case when @token::int8 <> (gaia.job_to_decide(@subsystem, @key)).token then 'changed'
+    else gaia.retry(@subsystem, @key, @payload, @repeated_steps::text[]) end as answer;
+
+-- name: retryPlan :many
+-- returns: RetryLine
+-- null: @subsystem, @key, @payload, @run, reason, other
+-- Previews the retry of a job or a run. Returns one row for each action and reason, with a count and up to 3 examples.
+-- Pass either a job, perhaps with a new @payload, or a @run. @repeated: the job's steps or the run's jobs to repeat.
+select action, reason, step is not null as is_step, count(*) as count, min(other) as other,
+    (array_agg(
+        case when job = @subsystem::text || '/' || @key::text then coalesce(step, job) else concat_ws(' of ', step, job) end
+        order by job <> @subsystem::text || '/' || @key::text, job, case when step is not null then (
+            select number from gaia.step stored
+            where subsystem = split_part(job, '/', 1) and key = substr(job, strpos(job, '/') + 1) and name = line.step) end
+    ))[1:3] as examples
+from (
+    select * from gaia.retry_plan(@subsystem::text, @key::text, @payload::text, @repeated::text[]) where @run::text is null
+    union all
+    select * from gaia.retry_run_plan(@run::text, @repeated::text[]) where @run::text is not null
+) line
+group by 1, 2, 3
+order by array_position(array['repeat', 'run', 'keep', 'leave'], action), 3, 2;
+
+-- name: stoppedJob :optional
+-- returns: StoppedJob
+-- null: objection, other
+-- Returns what we need to advise an operator about a job that ended without success: what prevents a retry, and its unfinished steps.
+select state = 'indeterminate' as is_indeterminate, objection.reason as objection, objection.other,
+    array(select name from gaia.steps_of(job.subsystem, job.key) step where step.state = 'started' order by number) as started_steps
+from gaia.job, gaia.retry_objection(job, false) objection
+where subsystem = @subsystem and key = @key and state in ('discarded', 'cancelled', 'indeterminate');
+
+-- name: runBusyJob :one
+-- null: job
+select gaia.busy_job(@run) as job;
+
+-- name: runRetry :one
+-- null: busy_job
+select outcome, retried, was_cancelled, busy_job from gaia.retry_run(@run, @repeated_jobs);
