@@ -259,6 +259,28 @@ struct PullBacklogTests {
         }
     }
 
+    @Test("A claim leaves out a job that a trigger refuses, but fails if the server is at fault")
+    func refusedClaim() async throws {
+        try await withSubsystem { pull in
+            func refuse(with code: String) async throws {
+                try await pull.ledger.pool.script(
+                    """
+                    create or replace function refuse() returns trigger language plpgsql
+                    as $$ begin raise 'refused' using errcode = '\(code)'; end $$;
+                    create or replace trigger refuse before update on gaia.job
+                    for each row when (new.key = 'a' and new.state = 'running') execute function refuse()
+                    """)
+            }
+            try await pull.offer(["a", "b"])
+            let worker = try await pull.worker("w")
+            try await refuse(with: "io_error")
+            let error = await #expect(throws: PostgresError.self) { try await pull.claim(worker) }
+            #expect(error?.sqlState == "58030")
+            try await refuse(with: "raise_exception")
+            #expect(try await pull.keys(worker) == ["b"])
+        }
+    }
+
     @Test("If gaia web dies after it has written an outcome, a repeat or the sweep has the leader publish the result")
     func unpublished() async throws {
         try await withSubsystem { pull in

@@ -116,6 +116,11 @@ begin
         begin
             claimed := claimed || gaia.claim_taken(the_subsystem, array[the_key], attempts_max, repeatable);
         exception when others then
+            -- These faults are not the job's own: a lock timeout, and the classes for a lost connection (08), a rollback (40), a lack of
+            -- resources (53), an operator's intervention (57), a system error (58) and an internal error (XX).
+            if sqlstate = '55P03' or left(sqlstate, 2) in ('08', '40', '53', '57', '58', 'XX') then
+                raise;
+            end if;
             perform set_config('gaia.refused_claim', array[the_subsystem, the_key, sqlerrm]::text, true);
         end;
     end loop;
