@@ -315,14 +315,14 @@ live:
   # The memory for recent events. Older ones are read from the broker when a client needs them.
   memory_bytes: 4194304
 
-# Workers and AI coding sessions that claim jobs over HTTP (docs/reference/pull-workers.md).
+# Workers that claim jobs over HTTP (docs/reference/pull-workers.md).
 pull:
   # How long a pull worker keeps its jobs without a heartbeat. It sends three heartbeats in this time.
   lease_ms: 30000
+  # The maximum number of live pull workers of one token.
+  workers: 1000
   # How long a task is reserved for the sessions that prefer its lesson.
   affinity_wait_ms: 5000
-  # The maximum number of live workers and sessions of one token.
-  workers: 1000
 
 # The service registry (docs/how-to/registry.md).
 registry:

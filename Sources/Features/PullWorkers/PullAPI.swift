@@ -20,6 +20,10 @@ final class PullAPI: WebPart {
     private let intake: PullIntake
     private let configuration: HTTPConfiguration
     private let settings: PullSettings
+    private let plugins: PullPlugins
+    /// They read their members of requests.
+    private let readers: [any PullPlugin]
+    private let schemas: PullSchemas
     private let outcomes: PullOutcomes
     private let logger: Logger
     private let intakeEnd = AsyncStream.makeStream(of: Never.self)
@@ -32,11 +36,10 @@ final class PullAPI: WebPart {
         let worker = try context.settings.settings(WorkerSettings.self)
         handlers = ContextAPI(context)
         intake = PullIntake(context, worker)
-        claims = WaitingClaims(
-            store: store, types: context.settings.features.pullTypes, intake: intake,
-            affinityWait: settings.affinityWait,
-            logger: context.logger)
-        outcomes = PullOutcomes(context, worker, intake: intake, affinityWait: claims.affinityWait)
+        (plugins, readers) = (try PullPlugins(context.settings), context.settings.features.pullPlugins)
+        schemas = PullSchemas(readers.map { $0.pullMembers })
+        claims = WaitingClaims(store: store, plugins: plugins, intake: intake, logger: context.logger)
+        outcomes = PullOutcomes(context, worker, intake: intake, plugins: plugins)
     }
 
     // MARK: Start, shutdown, health and metrics
@@ -87,7 +90,7 @@ final class PullAPI: WebPart {
     var routes: [RouteGroup] {
         let verbs = PullVerb.allCases.map { verb in
             Route(
-                .post, "{worker}/\(verb)", needs: .scoped("work"), about: verb.about,
+                .post, "{worker}/\(verb)", needs: .scoped("work"), about: schemas.about(verb),
                 bodyLimit: verb == .renew ? .small("; send fewer jobs at a time") : nil,
                 answer: Self.answering { try await self.perform(verb, $0, $1) })
         }
@@ -101,7 +104,7 @@ final class PullAPI: WebPart {
             .post, "{worker}/step", needs: .scoped("work"), about: .writeStep,
             answer: Self.answering { try await self.handlers.step(worker: Self.worker(of: $0), $0, $1) })
         let registration = Route(
-            .post, needs: .scoped("work"), about: .register,
+            .post, needs: .scoped("work"), about: schemas.aboutRegistration,
             answer: Self.answering { try await self.register(RawJSON($0.body), $1) })
         return [
             RouteGroup(
@@ -147,7 +150,7 @@ final class PullAPI: WebPart {
     private func perform(_ verb: PullVerb, _ call: HTTPCall, _ credential: PullCredential) async throws -> Response {
         let id = try Self.worker(of: call)
         let body = try DocumentFields(
-            RawJSON(repairing: call.body), of: "the body of '\(verb)'", known: verb.body.memberNames)
+            RawJSON(repairing: call.body), of: "the body of '\(verb)'", known: schemas.body(of: verb).memberNames)
         let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
         let caller = PullCaller(credential, owner: WorkerEpoch(worker: id, epoch: epoch))
         switch verb {
@@ -157,7 +160,8 @@ final class PullAPI: WebPart {
                 try DocumentFields.jobID($0.string ?? "", in: "not_stopping").description
             }
             let status = try await retryingOnce {
-                try await leases.renew(caller, lease: settings.lease, busy: busy, notStopping: notStopping)
+                try await leases.renew(
+                    caller, lease: settings.lease, busy: busy, notStopping: notStopping, plugins: plugins)
             }
             return .json(.ok, Array(status.utf8))
         case .leave:
@@ -183,9 +187,13 @@ final class PullAPI: WebPart {
     }
 
     private func register(_ body: RawJSON, _ credential: PullCredential) async throws -> Response {
-        let (profile, lease) = (try PullProfile(body, credential), settings.lease)
+        let fields = try DocumentFields(body, of: "a registration", known: schemas.profile.memberNames)
+        var profile = try PullProfile(fields, credential)
+        for reader in readers { try reader.readProfile(fields, into: &profile) }
+        let lease = settings.lease
         let (owner, jobs) = try await retryingOnce {
-            try await store.register(profile, with: credential, lease: lease, workersMax: settings.workersMax)
+            try await store.register(
+                profile, with: credential, lease: lease, workersMax: settings.workersMax, plugins: plugins)
         }
         let json = JSONWriter.object { json in
             json.member("worker", owner.worker)
@@ -226,11 +234,11 @@ final class PullAPI: WebPart {
 
     @inline(never)
     private func progress(_ body: DocumentFields, _ caller: PullCaller, _ call: HTTPCall) async throws -> Response {
-        let jobs = try body.jobs(of: .progress)
+        let jobs = try body.jobs(of: .progress, schemas)
         let reports = try jobs.map { (claim: $0, fraction: try $1.fraction(), note: try $1.note("note")) }
-        let questions = try jobs.map { try $1.note("question") }
+        let additions = try jobs.map { job in try readers.compactMap { try $0.readReport(job.fields) }.first }
         let unstored = try await storeLogs(of: jobs, caller, call)
-        let answers = try await retryingOnce { try await store.extend(reports, questions: questions, by: caller) }
+        let answers = try await retryingOnce { try await store.extend(reports, additions: additions, by: caller) }
         for case (let attempt, let progress)? in answers {
             intake.worker?.announce(progress: progress, of: attempt.job, attempt: attempt.ownership.attempt)
         }
@@ -247,7 +255,7 @@ final class PullAPI: WebPart {
     private func settle(_ verb: PullVerb, _ body: DocumentFields, _ caller: PullCaller, _ call: HTTPCall) async throws
         -> Response
     {
-        let jobs = try body.jobs(of: verb)
+        let jobs = try body.jobs(of: verb, schemas)
         let ended = try jobs.map {
             try PulledOutcome(
                 $0, outcome(verb, of: $0, $1, call), note: $1.note("note") ?? $1.note("message"),

@@ -5,38 +5,13 @@ import FleetWeb
 /// The last part of `/v1/workers/ID/VERB`.
 package enum PullVerb: String, Sendable, CaseIterable {
     case renew, claim, progress, complete, fail, snooze, suspend, release, leave
-
-    var body: APISchema {
-        switch self {
-        case .renew: .renewRequest
-        case .claim: .claimRequest
-        case .progress: .progressRequest
-        case .complete: .completeRequest
-        case .fail: .failRequest
-        case .snooze: .snoozeRequest
-        case .suspend, .release: .releaseRequest
-        case .leave: .leaveRequest
-        }
-    }
-
-    /// Each job in its body. Nil if it has none.
-    var job: APISchema? {
-        switch self {
-        case .progress: .progressJob
-        case .complete: .completedJob
-        case .fail: .failedJob
-        case .snooze: .snoozedJob
-        case .suspend, .release: .releasedJob
-        case .renew, .claim, .leave: nil
-        }
-    }
 }
 
 /// The limits of the pull protocol.
 package enum PullLimit {
     /// The slots of a worker, and the jobs in one request.
     package static let jobs = 1...100
-    /// The longest note or question, in Unicode code points.
+    /// The longest note, in Unicode code points.
     package static let note = JobFailure.messageCharactersMax
     /// Up to a week.
     package static let milliseconds = 0...604_800_000
@@ -53,7 +28,7 @@ package enum PullLimit {
     package static let schemaBytes = 32_768
     package static let summary = 500
 
-    /// Checks the name of a worker, lesson or capability. Returns what is wrong with it, or nil.
+    /// Checks a name, such as that of a worker. Returns what is wrong with it, or nil.
     package static func flaw(inName name: String, lengthMax: Int = PullLimit.name) -> String? {
         let isValid =
             (1...lengthMax).contains(name.unicodeScalars.count) && !name.utf8.contains { $0 < 0x20 || $0 == 0x7F }
@@ -63,7 +38,7 @@ package enum PullLimit {
 
 /// Reads the bodies of the pull protocol.
 extension DocumentFields {
-    func name(_ member: String) throws -> String? { try json(member).map { try Self.name($0, member) } }
+    package func name(_ member: String) throws -> String? { try json(member).map { try Self.name($0, member) } }
 
     private static func name(_ json: RawJSON, _ member: String) throws -> String {
         guard let name = json.string else { throw InvalidJobDocument("'\(member)': expected a string") }
@@ -71,10 +46,10 @@ extension DocumentFields {
         return name
     }
 
-    func names(_ member: String) throws -> [String]? { try list(member)?.map { try Self.name($0, member) } }
+    package func names(_ member: String) throws -> [String]? { try list(member)?.map { try Self.name($0, member) } }
 
     /// A text that is repaired by the rules of ``JobFailure``, because refusing it would also refuse the outcome that it comes with.
-    func note(_ member: String) throws -> String? {
+    package func note(_ member: String) throws -> String? {
         guard let json = json(member) else { return nil }
         guard let text = json.string else { throw InvalidJobDocument("'\(member)': expected a string") }
         return text.repaired(lengthMax: PullLimit.note)
@@ -103,7 +78,7 @@ extension DocumentFields {
         return value
     }
 
-    func list(_ member: String) throws -> [RawJSON]? {
+    package func list(_ member: String) throws -> [RawJSON]? {
         guard let json = json(member) else { return nil }
         guard let elements = json.elements, elements.count <= PullLimit.jobs.upperBound else {
             throw InvalidJobDocument("'\(member)' must be a list of at most \(PullLimit.jobs.upperBound) entries")
@@ -112,9 +87,9 @@ extension DocumentFields {
     }
 
     /// The member `jobs`: the claims that a request is about, each with its other members.
-    func jobs(of verb: PullVerb) throws -> [(claim: ClaimID, fields: DocumentFields)] {
+    func jobs(of verb: PullVerb, _ schemas: PullSchemas) throws -> [(claim: ClaimID, fields: DocumentFields)] {
         var seen: Set<JobIdentity> = []
-        let (what, known) = ("a job in '\(verb.rawValue)'", verb.job?.memberNames ?? [])
+        let (what, known) = ("a job in '\(verb.rawValue)'", schemas.job(of: verb)?.memberNames ?? [])
         return try required("jobs", list).map { json in
             let job = try DocumentFields(json, of: what, known: known)
             let claim = try job.claim()
@@ -194,23 +169,13 @@ extension DocumentFields {
         }
         return try JobFailure(kind, code: note("code") ?? "", message: required("message", note))
     }
-
-    /// A time of day, as `HH:MM`.
-    fileprivate func time(_ member: String) throws -> String {
-        let text = try required(member) { try string($0) }
-        guard text.utf8.count == 5, text.wholeMatch(of: /([01][0-9]|2[0-3]):[0-5][0-9]/) != nil else {
-            throw InvalidJobDocument("'\(member)' must be a time of day from 00:00 to 23:59")
-        }
-        return text
-    }
 }
 
 extension PullProfile {
     /// Reads the body of a registration.
     ///
     /// - Parameter credential: has the subsystems, if the body names none.
-    init(_ json: RawJSON, _ credential: PullCredential) throws {
-        let body = try DocumentFields(json, of: "a registration", known: APISchema.workerProfile.memberNames)
+    init(_ body: DocumentFields, _ credential: PullCredential) throws {
         let name = try body.required("name", body.name)
         let types = try body.list("types")?.map { try TypeEntry($0) }
         let typed = types?.map { String($0.name.prefix { $0 != "." }) }
@@ -232,16 +197,8 @@ extension PullProfile {
         }
         slots = try body.integer("slots", PullLimit.jobs) ?? slots
         kind = try body.name("kind") ?? kind
-        capabilities = try body.names("capabilities") ?? []
         release = try body.name("release")
-        lesson = try body.name("lesson")
-        zone = try body.name("zone") ?? zone
         previous = try body.integer("previous", 1...1 << 53).map { Int64($0) }
-        hours = try (body.list("hours") ?? []).map { json in
-            let entry = try DocumentFields(json, of: "an entry of 'hours'", known: APISchema.lessonHours.memberNames)
-            return try Hours(
-                lesson: entry.required("lesson", entry.name), from: entry.time("from"), to: entry.time("to"))
-        }
     }
 }
 

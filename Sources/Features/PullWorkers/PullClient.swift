@@ -85,9 +85,6 @@ package struct PullClient: Sendable {
         return try await send("/v1/workers/\(owner.worker)/step", Array(body.text().utf8))
     }
 
-    /// All live sessions and their tasks.
-    package func sessions() async throws -> [JSONValue] { try await send("/v1/sessions", nil)["sessions"]?.array ?? [] }
-
     /// Sends any request with the token.
     ///
     /// - Parameter method: nil for POST, or for GET if there is no body.

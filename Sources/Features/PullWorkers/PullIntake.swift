@@ -56,7 +56,7 @@ final class PullIntake: Sendable {
         }
     }
 
-    /// The jobs of a feature that is off stay in their queue. Without its ``PullType``, nothing could check them.
+    /// The jobs of a feature that is off stay in their queue. Without its job type, nothing could check them.
     private func servedSubsystems() async throws -> [String] {
         let idle = context.settings.features.idlePullSubsystems
         return try await context.store.pullSubsystems().filter { !idle.contains($0) }
@@ -71,9 +71,9 @@ final class PullIntake: Sendable {
             host: configuration.host)
         (settings.shared, settings.slow, settings.lease) = (configuration.shared, workers.slow, workers.lease)
         settings.intake = BacklogIntake(
-            openSubsystems: Set(subsystems).subtracting(types.map(\.subsystem)), pool: context.store.pool)
+            openSubsystems: Set(subsystems).subtracting(types.map(\.type.subsystem)), pool: context.store.pool)
         let definitions = try subsystems.map { name in
-            try types.first { $0.subsystem == name }?.definition ?? .anyPayload(of: name)
+            try types.first { $0.type.subsystem == name } ?? .anyPayload(of: name)
         }
         (settings.drain, settings.lendsSlots) = (.zero, false)
         // The loop in `run` waits for the servers, and can be stopped meanwhile.

@@ -27,7 +27,7 @@ final class PullOutcomes: Sendable {
     private let logger: Logger
     private let slow: Duration
     private let retryAgeMax: Duration
-    private let affinityWait: Duration?
+    private let plugins: PullPlugins
     private let merger = RequestMerger<Request, Answer>()
     /// Until then the leader publishes the results, because the broker was slow.
     private let bypassedUntil = Mutex(ContinuousClock.now)
@@ -42,8 +42,8 @@ final class PullOutcomes: Sendable {
     /// A request with more jobs gains little from sharing, and would make others wait.
     private static let sharedJobsMax = 16
 
-    init(_ context: WebContext, _ worker: WorkerSettings, intake: PullIntake, affinityWait: Duration?) {
-        self.affinityWait = affinityWait
+    init(_ context: WebContext, _ worker: WorkerSettings, intake: PullIntake, plugins: PullPlugins) {
+        self.plugins = plugins
         (store, publisher, logger) = (context.store, context.publisher, context.logger)
         (slow, retryAgeMax, self.intake) = (worker.slow, worker.retryAgeMax, intake)
         history = HistoryRecorder(store: store, logger: logger)
@@ -121,7 +121,7 @@ final class PullOutcomes: Sendable {
                 answers[index] == nil ? nil : requests[index].next.map { (index: index, request: $0) }
             }
             if claims.isEmpty { return answers }
-            let claimed = try await store.claim(together: claims.map(\.request), affinityWait: affinityWait)
+            let claimed = try await store.claim(together: claims.map(\.request), plugins: plugins)
             for (claim, answer) in zip(claims, claimed) { answers[claim.index]?.next = answer }
         } catch {
             // Each request does the rest alone. The one that has caused the error gets it again.

@@ -12,23 +12,23 @@ struct PullPages: PageBuilder {
 
     static var part: PagePart {
         var part = PagePart()
-        part.actions["drain"] = { Self(context: $0).drainSession() }
+        part.actions["drain"] = { Self(context: $0).drain() }
         part.workerCells = { Self(context: $0).cells($1, $2, isBrief: $3) }
         return part
     }
 
     private func cells(_ worker: WorkerRecord, _ ledger: LedgerSnapshot, isBrief: Bool) -> WorkerCells? {
         guard worker.isRemote, worker.state != "gone",
-            let session = ledger.details([SessionRecord].self)?.first(where: { $0.name == worker.name })
+            let record = ledger.details([PullWorkerRecord].self)?.first(where: { $0.name == worker.name })
         else { return nil }
         return (
-            work: work(of: session, isBrief),
-            buttons: session.status == "draining" ? "" : button("Drain", "drain", ["session": worker.name])
+            work: work(of: record, isBrief),
+            buttons: record.isDraining ? "" : button("Drain", "drain", ["worker": worker.name])
         )
     }
 
-    private func work(of session: SessionRecord, _ isBrief: Bool) -> HTML {
-        let jobs: [HTML] = session.jobs.prefix(isBrief ? 1 : Self.linesMax).map { job in
+    private func work(of record: PullWorkerRecord, _ isBrief: Bool) -> HTML {
+        let jobs: [HTML] = record.jobs.prefix(isBrief ? 1 : Self.linesMax).map { job in
             guard let identity = JobIdentity(job.id) else { return "" }
             let words: [String?] =
                 isBrief ? [] : [job.title, job.note].map { access.shown($0, of: identity.subsystem) }
@@ -41,9 +41,9 @@ struct PullPages: PageBuilder {
         return "\(if: jobs.isEmpty, "idle")\(for: jobs, { $0 })"
     }
 
-    private func drainSession() -> Action {
-        Action(target: self["session"], question: "Drain this worker? It finishes its jobs and gets no new ones.") {
-            try await store.drain(session: self["session"]) ? "The worker gets no new jobs." : nil
+    private func drain() -> Action {
+        Action(target: self["worker"], question: "Drain this worker? It finishes its jobs and gets no new ones.") {
+            try await store.drain(pullWorker: self["worker"]) ? "The worker gets no new jobs." : nil
         }
     }
 }

@@ -11,7 +11,7 @@ extension APITag {
 extension APISchema {
     // MARK: Members
 
-    static let workerName = APISchema.line(length: 1...100).named("Name")
+    package static let workerName = APISchema.line(length: 1...100).named("Name")
     static let epoch = APISchema.integer("From the registration.", in: 1...Int(Int32.max)).named("Epoch")
     static let fencingToken = APISchema.integer("From the claim. It rises with each claim of the job.", in: 1...1 << 53)
         .named("FencingToken")
@@ -22,13 +22,6 @@ extension APISchema {
         ["ready", "busy", "waiting", "draining"],
         "A `busy` worker gets no jobs. `waiting`, only in lists: a job of it waits for a person. `draining`: finish your jobs and leave."
     ).named("WorkerStatus")
-    package static let lessonHours = APISchema.body(
-        "The hours of the day when a session prefers a lesson. They can cross midnight.",
-        required: [
-            "lesson": .workerName, "from": .string(length: 0...5, pattern: "^([01][0-9]|2[0-3]):[0-5][0-9]$"),
-            "to": .string(length: 0...5, pattern: "^([01][0-9]|2[0-3]):[0-5][0-9]$"),
-        ]
-    ).named("Hours")
     static let useNumber = APISchema.integer(
         "Send a higher number each time that a claim takes this name again, and the same number to give it back. The default is 1.",
         in: 1...1_000_000_000_000)
@@ -56,7 +49,7 @@ extension APISchema {
         "From the last answer to `enqueue` in this attempt. With it, a failover cannot lose the attempt's children unnoticed.",
         length: 1...100)
     static let note = APISchema.string(
-        "A text for people, and for the next session that gets the task. It is cut after 2,000 characters.")
+        "A text for people. Some subsystems also give it to the next attempt. It is cut after 2,000 characters.")
 
     // MARK: Requests of workers
 
@@ -73,7 +66,7 @@ extension APISchema {
         ]
     ).named("WorkerType")
 
-    static let workerProfile = APISchema.body(
+    fileprivate static let workerProfile = APISchema.body(
         required: ["name": .workerName.described("Unique among live pull workers."), "host": .workerName],
         optional: [
             "subsystems": .array(
@@ -81,10 +74,6 @@ extension APISchema {
             ), "slots": .integer("The most jobs that it runs at once. The default is 1.", in: 1...100),
             "kind": .workerName.described("The program, for people."),
             "release": .workerName.described("The version of the program. The history marks each new one."),
-            "capabilities": .array(of: .workerName, count: 0...100),
-            "lesson": .workerName.described("A session's own lesson."),
-            "hours": .array(of: .lessonHours, count: 0...100),
-            "zone": .string("The time zone of `hours`. The default is UTC.", format: "time-zone"),
             "instance": .workerName.described(
                 "A random id of this process. With it, a late copy of the request does not count as a restart."),
             "continues": .boolean("Go on with the jobs of a live worker with this name and host."),
@@ -95,7 +84,7 @@ extension APISchema {
                 "The id under which this process lost its lease. Its jobs then do not count as having killed it.",
                 in: 1...1 << 53),
         ]
-    ).named("Profile")
+    )
 
     static let renewRequest = APISchema.body(
         required: ["epoch": .epoch],
@@ -124,11 +113,8 @@ extension APISchema {
     /// What each job in a request has.
     private static let claimed = APISchema.body(
         required: ["id": .jobID, "token": .fencingToken], optional: ["log": .logLines, "log_offset": .logOffset])
-    static let progressJob = APISchema.claimed.adding(optional: [
+    fileprivate static let progressJob = APISchema.claimed.adding(optional: [
         "fraction": .number(in: 0...1), "note": .note,
-        "question": .string(
-            "Only for a task: ask a person. Until the answer, the claim does not expire. A repeat asks nothing new, another text replaces an open question, and an empty one withdraws it."
-        ),
     ]).acceptingNull
     static let completedJob = APISchema.claimed.adding(optional: [
         "output": .any("Any JSON, at most `limits.output_bytes`."), "enqueued_on": .enqueuedOn,
@@ -152,13 +138,12 @@ extension APISchema {
     ]).acceptingNull
     static let releasedJob = APISchema.claimed.adding(optional: ["note": .note]).acceptingNull
 
-    static let progressRequest = request(about: .progressJob).named("ProgressRequest")
     static let completeRequest = request(about: .completedJob, canClaim: true).named("CompleteRequest")
     static let failRequest = request(about: .failedJob, canClaim: true).named("FailRequest")
     static let snoozeRequest = request(about: .snoozedJob, canClaim: true).named("SnoozeRequest")
     static let releaseRequest = request(about: .releasedJob, canClaim: true).named("ReleaseRequest")
 
-    private static func request(about job: APISchema, canClaim: Bool = false) -> APISchema {
+    fileprivate static func request(about job: APISchema, canClaim: Bool = false) -> APISchema {
         let jobs = APISchema.array(of: job, "Each job once.", count: 0...PullLimit.jobs.upperBound)
         return .body(required: ["epoch": .epoch, "jobs": jobs], optional: canClaim ? ["claim": .nextClaim] : [:])
     }
@@ -212,7 +197,7 @@ extension APISchema {
         ]
     ).named("StepResult")
 
-    static let claimedJob = APISchema.object(
+    fileprivate static let claimedJob = APISchema.object(
         required: [
             "id": .jobID, "token": .fencingToken, "type": .string(), "key": .string("The key that its producer chose."),
             "idempotency_key": .string("Pass it to other services. It is `id`, until a retry changes the payload."),
@@ -220,9 +205,6 @@ extension APISchema {
                 of: .string(), "The idempotency keys of repeated steps. Any other step has `idempotency_key/NAME`."),
             "payload": .payload, "attempt": .integer(in: 1...Int.max), "max_attempts": .integer(),
             "claim_limit_ms": .integer("The claim ends after this time without progress."),
-            "notes": .array(
-                of: .object(required: ["session": .string(), "note": .string()]),
-                "For a task, the last 20 notes of the sessions that worked on it."),
             "steps": .map(of: .stepResult, "The finished steps, by name."),
         ],
         optional: [
@@ -230,65 +212,13 @@ extension APISchema {
             "subject": .string().orNull, "group": .string("The tokens of a group's jobs rise across the group.").orNull,
             "traceparent": .string().orNull, "run": .string("The run that the job belongs to.").orNull,
             "progress": .object("The last report, also of an earlier attempt: `fraction` and `note`.").orNull,
-            "briefing": .briefing.orNull,
         ]
-    ).named("ClaimedJob")
-
-    private static let questions = APISchema.array(
-        of: .object(required: [
-            "number": .integer(), "state": .choice(["open", "answered", "withdrawn"]), "session": .string(),
-            "question": .string(), "answer": .string().orNull,
-        ]), "For a task, up to 50 questions of all its attempts, the oldest first. An answer applies only to this task."
     )
 
-    static let briefing = APISchema.object(
-        "Null unless the job is a task.",
-        required: [
-            "questions": .questions,
-            "upstream": .array(
-                of: .object(
-                    required: ["id": .jobID], optional: ["state": .string(), "title": .string(), "summary": .string()]),
-                "Up to 50 jobs that it has waited for. A summary is cut after 4,000 characters."),
-            "upstream_omitted": .integer("How many more there are. The request `upstream` returns all."),
-        ]
-    ).named("Briefing")
-
-    static let registration = APISchema.object(required: [
-        "worker": .integer(), "epoch": .epoch, "lease_ms": .integer(), "heartbeat_ms": .integer("How often to renew."),
-        "jobs": .array(of: .claimedJob, "With `continues`, the jobs that a live worker with this name already had."),
-    ]).named("Registration")
-
-    static let renewal = APISchema.object(required: [
-        "status": .workerStatus,
-        "jobs": .array(
-            of: .object(required: [
-                "id": .jobID, "token": .fencingToken, "questions": .questions,
-                "cancel": .string("Why somebody cancelled the job. Stop it and release it.").orNull,
-            ]), "The jobs that the worker still owns. Null if they cannot be read now; then keep them."
-        ).orNull,
-    ]).named("Renewal")
-
-    static let claim = APISchema.object(required: [
-        "status": .workerStatus,
-        "jobs": .array(of: .claimedJob, "Empty if no job fits, or if the worker has no free slot."),
-    ]).named("Claim")
-
-    static let receipts = APISchema.object(
-        required: [
-            "jobs": .array(
-                of: .object(
-                    required: [
-                        "id": .jobID,
-                        "state": .anyOf(
-                            [.jobState, .choice(["stale"])],
-                            "`stale`: the worker does not own the job, and nothing was written."),
-                    ],
-                    optional: [
-                        "log_failed": .boolean("The database did not take the lines of `log`. The rest was written."),
-                        "cancel": .string("Only for progress: why somebody cancelled the job."),
-                    ]))
-        ], optional: ["claim": .claim.described("Only if the request had a claim.")]
-    ).named("Receipts")
+    fileprivate static let renewedJob = APISchema.object(required: [
+        "id": .jobID, "token": .fencingToken,
+        "cancel": .string("Why somebody cancelled the job. Stop it and release it.").orNull,
+    ])
 
     static let upstreamResults = APISchema.object(
         required: [
@@ -303,16 +233,87 @@ extension APISchema {
         ], optional: ["next": .jobID])
 }
 
-extension RouteDescription {
-    static let register = RouteDescription(
-        "register", .workers,
-        "Register a pull worker. If a live worker has this name and host, the caller takes its place. Its jobs count as crashed, unless you set `continues`.",
-        body: .workerProfile, returns: .registration,
-        statuses: [
-            409:
-                "Nothing has changed. `code` is `stale_epoch`, `stale_token`, `superseded`, `name_in_use` or `wrong_mode`."
-        ])
+/// The schemas to which plugins add members, and those that contain them.
+struct PullSchemas: Sendable {
+    let profile: APISchema
+    private let progressJob, progressRequest: APISchema
+    private let registration, renewal, claim, receipts: APISchema
 
+    init(_ plugins: [PullMembers]) {
+        profile = plugins.reduce(APISchema.workerProfile) { $0.adding(optional: $1.profile) }.acceptingNull.named(
+            "Profile")
+        progressJob = plugins.reduce(APISchema.progressJob) { $0.adding(optional: $1.report) }.acceptingNull
+        progressRequest = APISchema.request(about: progressJob).named("ProgressRequest")
+        func adding(_ members: [PullMembers.OfJob], to job: APISchema) -> APISchema {
+            members.reduce(job) { $0.adding(required: $1.required, optional: $1.optional) }
+        }
+        let claimedJob = adding(plugins.map(\.claim), to: .claimedJob).named("ClaimedJob")
+        let renewedJob = adding(plugins.map(\.renewal), to: .renewedJob)
+
+        registration = APISchema.object(required: [
+            "worker": .integer(), "epoch": .epoch, "lease_ms": .integer(),
+            "heartbeat_ms": .integer("How often to renew."),
+            "jobs": .array(of: claimedJob, "With `continues`, the jobs that a live worker with this name already had."),
+        ]).named("Registration")
+
+        renewal = APISchema.object(required: [
+            "status": .workerStatus,
+            "jobs": .array(
+                of: renewedJob, "The jobs that the worker still owns. Null if they cannot be read now; then keep them."
+            ).orNull,
+        ]).named("Renewal")
+
+        claim = APISchema.object(required: [
+            "status": .workerStatus,
+            "jobs": .array(of: claimedJob, "Empty if no job fits, or if the worker has no free slot."),
+        ]).named("Claim")
+
+        receipts = APISchema.object(
+            required: [
+                "jobs": .array(
+                    of: .object(
+                        required: [
+                            "id": .jobID,
+                            "state": .anyOf(
+                                [.jobState, .choice(["stale"])],
+                                "`stale`: the worker does not own the job, and nothing was written."),
+                        ],
+                        optional: [
+                            "log_failed": .boolean(
+                                "The database did not take the lines of `log`. The rest was written."),
+                            "cancel": .string("Only for progress: why somebody cancelled the job."),
+                        ]))
+            ], optional: ["claim": claim.described("Only if the request had a claim.")]
+        ).named("Receipts")
+    }
+
+    func body(of verb: PullVerb) -> APISchema {
+        switch verb {
+        case .renew: .renewRequest
+        case .claim: .claimRequest
+        case .progress: progressRequest
+        case .complete: .completeRequest
+        case .fail: .failRequest
+        case .snooze: .snoozeRequest
+        case .suspend, .release: .releaseRequest
+        case .leave: .leaveRequest
+        }
+    }
+
+    /// Each job in the body. Nil if it has none.
+    func job(of verb: PullVerb) -> APISchema? {
+        switch verb {
+        case .progress: progressJob
+        case .complete: .completedJob
+        case .fail: .failedJob
+        case .snooze: .snoozedJob
+        case .suspend, .release: .releasedJob
+        case .renew, .claim, .leave: nil
+        }
+    }
+}
+
+extension RouteDescription {
     /// A request to `/v1/workers/ID/VERB`.
     static func ofWorker(
         _ id: String, _ tag: APITag, _ text: String, wait: String? = nil, body: APISchema, returns: APISchema,
@@ -330,10 +331,21 @@ extension RouteDescription {
     }
 }
 
-extension PullVerb {
-    var about: RouteDescription {
+extension PullSchemas {
+    var aboutRegistration: RouteDescription {
+        RouteDescription(
+            "register", .workers,
+            "Register a pull worker. If a live worker has this name and host, the caller takes its place. Its jobs count as crashed, unless you set `continues`.",
+            body: profile, returns: registration,
+            statuses: [
+                409:
+                    "Nothing has changed. `code` is `stale_epoch`, `stale_token`, `superseded`, `name_in_use` or `wrong_mode`."
+            ])
+    }
+
+    func about(_ verb: PullVerb) -> RouteDescription {
         let text: String =
-            switch self {
+            switch verb {
             case .renew: "Renew the lease. Send it every `heartbeat_ms`. It does not extend claims."
             case .claim:
                 "Claim jobs. With `wait`, the response comes as soon as there is a job. Send one claim at a time."
@@ -348,20 +360,21 @@ extension PullVerb {
             case .leave: "End the lease. The worker's jobs go to others at once."
             }
         let returns: APISchema =
-            switch self {
-            case .renew: .renewal
-            case .claim: .claim
+            switch verb {
+            case .renew: renewal
+            case .claim: claim
             case .leave: .object(required: ["status": .choice(["gone"])])
-            default: .receipts
+            default: receipts
             }
-        let receipts: [Int: APISchema] = [
+        let statuses: [Int: APISchema] = [
             200: "All were written, now or by the same request before.",
             207: "Some claims are stale. The others were written.",
         ]
-        let canClaim = self == .claim || body.memberNames.contains("claim")
+        let canClaim = verb == .claim || body(of: verb).memberNames.contains("claim")
         return .ofWorker(
-            rawValue, .workers, text, wait: canClaim ? "How many seconds the claim waits for a job." : nil, body: body,
-            returns: returns, statuses: job == nil ? [:] : receipts)
+            verb.rawValue, .workers, text, wait: canClaim ? "How many seconds the claim waits for a job." : nil,
+            body: body(of: verb),
+            returns: returns, statuses: job(of: verb) == nil ? [:] : statuses)
     }
 }
 

@@ -17,7 +17,7 @@ struct PullStatus: StatusPart {
         report.text = text(ledger)
         let live = ledger.workers.count { $0.isRemote && $0.state == "live" && $0.leaseMilliseconds > 0 }
         if live > 0 { report.summary = "\(live) pull worker\(live == 1 ? "" : "s")" }
-        if isDetailed { report.details = try await store.sessions(atMost: FleetStore.workersMax) }
+        if isDetailed { report.details = try await store.pullWorkers(atMost: FleetStore.workersMax) }
         return report
     }
 

@@ -19,7 +19,7 @@ extension PullWorkersFeature: RemoteWorkersFeature {
             isRepeatable: defaults.isRepeatable)
     }
 
-    package func builtInSubsystems(of features: Features) -> [String] { features.pullTypes.map(\.subsystem) }
+    package func builtInSubsystems(of features: Features) -> [String] { features.builtInPullSubsystems }
 }
 
 extension FleetStore {

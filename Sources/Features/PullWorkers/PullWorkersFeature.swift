@@ -13,7 +13,8 @@ package struct PullWorkersFeature: Feature {
     package let schema: Schema? = Schema(
         name: "pull-workers", tables: EmbeddedText.pull_tables_sql,
         functions: [
-            EmbeddedText.pull_leases_sql, EmbeddedText.pull_claims_sql, EmbeddedText.pull_holds_sql,
+            EmbeddedText.pull_leases_sql, EmbeddedText.pull_plugins_sql, EmbeddedText.pull_claims_sql,
+            EmbeddedText.pull_holds_sql,
             EmbeddedText.pull_steps_sql,
         ])
     package let settings: [any SettingGroup.Type] = [PullSettings.self]
@@ -55,7 +56,7 @@ package struct PullWorkersFeature: Feature {
     }
 
     package func status(_ settings: FleetConfiguration) throws -> (any StatusPart)? {
-        PullStatus(webSubsystems: settings.features.pullTypes.map(\.subsystem))
+        PullStatus(webSubsystems: settings.features.builtInPullSubsystems)
     }
 
     package func pages(_: HTTPConfiguration, settings _: FleetConfiguration) -> PagePart? {

@@ -34,10 +34,8 @@ final class WaitingClaims: Sendable {
     }
 
     private let store: FleetStore
-    private let types: [PullType]
+    private let plugins: PullPlugins
     private let intake: PullIntake
-    /// Nil if there is no built-in subsystem.
-    let affinityWait: Duration?
     private let merger = RequestMerger<PullRequest, PullAnswer>()
     /// A chooser takes much longer for a job, and other claims must not wait for that.
     private let builtInMerger = RequestMerger<PullRequest, PullAnswer>()
@@ -51,22 +49,22 @@ final class WaitingClaims: Sendable {
     /// The most claims at once for one type.
     private static let claimsMax = 16
 
-    init(store: FleetStore, types: [PullType], intake: PullIntake, affinityWait: Duration, logger: Logger) {
-        (self.store, self.types, self.intake, self.logger) = (store, types, intake, logger)
-        self.affinityWait = types.isEmpty ? nil : affinityWait
+    init(store: FleetStore, plugins: PullPlugins, intake: PullIntake, logger: Logger) {
+        (self.store, self.plugins, self.intake, self.logger) = (store, plugins, intake, logger)
     }
 
     /// Whether its grants allow only built-in subsystems.
     func isOnlyBuiltIn(_ credential: PullCredential) -> Bool {
-        credential.scopes.allSatisfy { scope in types.contains { $0.subsystem == scope.prefix { $0 != "@" } } }
+        credential.scopes.allSatisfy { scope in plugins.choosers.contains { $0.subsystem == scope.prefix { $0 != "@" } }
+        }
     }
 
     /// Claims without waiting.
     func claim(_ request: PullRequest) async throws -> PullAnswer {
         let merger = isOnlyBuiltIn(request.caller.credential) ? builtInMerger : self.merger
         let answer = try await merger.send(
-            request, together: { try await store.claim(together: $0, affinityWait: affinityWait) },
-            alone: { try await store.claim($0, affinityWait: affinityWait) })
+            request, together: { try await store.claim(together: $0, plugins: plugins) },
+            alone: { try await store.claim($0, plugins: plugins) })
         if let (job, error) = answer.refused { intake.worker?.noteHeldUp(job, refusal: error) }
         return answer
     }
@@ -157,9 +155,9 @@ final class WaitingClaims: Sendable {
         let plain = waiting.filter { !isOnlyBuiltIn($0.credential) }.map { $0.worker }
         let match = plain.isEmpty ? nil : try await store.match(plain, atMost: Self.claimsMax)
         var chosen = Set(match?.workers ?? [])
-        for type in types {
-            let granted = waiting.filter { $0.credential.allows(type.subsystem) }.map { $0.worker }
-            chosen.formUnion(await self.match(granted, for: type))
+        for chooser in plugins.choosers {
+            let granted = waiting.filter { $0.credential.allows(chooser.subsystem) }.map { $0.worker }
+            chosen.formUnion(await self.match(granted, for: chooser))
         }
         if chosen.isEmpty { return match?.wait }
         return await withTaskGroup(of: Bool.self) { [chosen] group in
@@ -170,13 +168,13 @@ final class WaitingClaims: Sendable {
         }
     }
 
-    /// A failure in the tables of a feature must not keep the workers of other subsystems waiting. So it is only logged.
-    private func match(_ waiting: [Int64], for type: PullType) async -> [Int64] {
-        guard let affinityWait, !waiting.isEmpty else { return [] }
+    /// A failure in the tables of a plugin must not keep the workers of other subsystems waiting. So it is only logged.
+    private func match(_ waiting: [Int64], for chooser: PullChooser) async -> [Int64] {
+        if waiting.isEmpty { return [] }
         do {
-            return try await store.match(waiting, atMost: Self.claimsMax, for: type, affinityWait: affinityWait)
+            return try await store.match(waiting, atMost: Self.claimsMax, for: chooser)
         } catch {
-            logger.debug("waiting claims could not be matched with jobs of \(type.subsystem): \(error)")
+            logger.debug("waiting claims could not be matched with jobs of \(chooser.subsystem): \(error)")
             return []
         }
     }

@@ -78,7 +78,7 @@ struct DrainSession: ChangingOperation {
     var change: Change { Change("drain", on: name) { $0.scope = nil } }
 
     func run(in context: OperationContext) async throws -> ChangeSummary {
-        guard try await context.store.drain(session: name) else { throw ListSessions.missing(name) }
+        guard try await context.store.drain(pullWorker: name) else { throw ListSessions.missing(name) }
         return ChangeSummary("The worker gets no new jobs.")
     }
 }

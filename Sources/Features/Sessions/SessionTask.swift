@@ -108,5 +108,11 @@ package struct SessionTask: JobParameters, Equatable {
     package static let definition = JobDefinition(
         pulled: Self.self, summary: "a task for an AI coding session", retry: RetryPolicy(attemptsMax: 3))
 
-    package static let pullType = PullType(definition) { SQL.sessionsMatch(waiting: $0, affinityWait: $1, limit: $2) }
+    /// - Parameter affinityWait: how long a task is reserved for the sessions that prefer its lesson.
+    package static func chooser(affinityWait: Duration) -> PullChooser {
+        let settings = JSONValue.object(["affinity_wait_ms": .number(Double(affinityWait.milliseconds))])
+        return PullChooser(subsystem: type.subsystem, settings: settings) { waiting, limit in
+            SQL.sessionsMatch(waiting: waiting, affinityWait: affinityWait, limit: limit)
+        }
+    }
 }

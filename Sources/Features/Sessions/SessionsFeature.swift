@@ -7,10 +7,9 @@ import FleetPages
 import FleetStatus
 import FleetStore
 import FleetWeb
-import PullWorkersFeature
 
 /// AI coding sessions that take tasks.
-package struct SessionsFeature: PullSubsystemFeature {
+package struct SessionsFeature: Feature {
     package let name = "sessions"
     package let commandGroup = "Tutoring"
     package let requires = ["pull-workers"]
@@ -18,7 +17,7 @@ package struct SessionsFeature: PullSubsystemFeature {
         name: "sessions", tables: EmbeddedText.session_tables_sql,
         functions: [EmbeddedText.session_choice_sql, EmbeddedText.session_functions_sql])
     package let jobTypes = [SessionTask.definition]
-    package let pullType = SessionTask.pullType
+    package let settings: [any SettingGroup.Type] = [SessionSettings.self]
     package let commands: [any ParsableCommand.Type] = [SessionCommand.self, LessonCommand.self, MCPCommand.self]
 
     package init() {}
@@ -40,6 +39,6 @@ package struct SessionsFeature: PullSubsystemFeature {
     package var faults: [Fault] { [.offersStuck, .sessionWaiting] }
 
     package func status(_ settings: FleetConfiguration) throws -> (any StatusPart)? {
-        TaskStatus(affinityWait: try settings.settings(PullSettings.self).affinityWait)
+        TaskStatus(affinityWait: try settings.settings(SessionSettings.self).affinityWait)
     }
 }

@@ -154,7 +154,7 @@ struct PullClaimTests {
     func drained() async throws {
         try await PullLedger.with { pull in
             let first = try await pull.session("me")
-            #expect(try await pull.store.drain(session: "me"))
+            #expect(try await pull.store.drain(pullWorker: "me"))
             try await pull.expireLease(of: first)
             try await pull.offer("k")
             let again = try await pull.session("me") { $0.previous = first.owner.worker }

@@ -2,6 +2,7 @@ import FleetHost
 import FleetModel
 import FleetStore
 import FleetTestKit
+import Foundation
 import PullWorkersFeature
 import TestSupport
 import Testing
@@ -27,6 +28,18 @@ struct WithoutSessionsTests {
             try await pull.offer(["k"])
             let worker = try await pull.session("w") { $0.subsystems = ["test"] }
             #expect(try await pull.settle(pull.claim(worker).head(), by: worker) == .succeeded)
+        }
+    }
+
+    @Test("The code of pull workers does not name sessions, tasks or lessons")
+    func names() throws {
+        let words = ["session", "lesson", "briefing", "questions", "affinity", "a task", "tasks", "gaia.task"]
+        let folder = "\(packageRoot)/Sources/Features/PullWorkers"
+        for path in try FileManager.default.subpathsOfDirectory(atPath: folder) where path.contains(".") {
+            let text = try String(contentsOfFile: "\(folder)/\(path)", encoding: .utf8).lowercased()
+            for word in words where text.contains(word) {
+                Issue.record("\(path) contains '\(word)'. Move that code behind PullPlugin.")
+            }
         }
     }
 

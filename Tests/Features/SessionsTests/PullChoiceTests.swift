@@ -80,8 +80,8 @@ struct PullChoiceTests {
             let (other, own) = (try await pull.session("other"), try await pull.session("own") { $0.lesson = "l" })
             func match(_ waiting: PullCaller...) async throws -> [Int64] {
                 try await pull.store.match(
-                    waiting.map(\.owner.worker), atMost: 9, for: SessionTask.pullType,
-                    affinityWait: PullLedger.affinityWait)
+                    waiting.map(\.owner.worker), atMost: 9,
+                    for: SessionTask.chooser(affinityWait: PullLedger.affinityWait))
             }
             try await pull.offer("old", lesson: "l")
             #expect(try await pull.keys(other) == [])
@@ -413,7 +413,7 @@ struct PullChoiceTests {
                 let before = try await allRowsRead(pull, pool)
                 try await pull.offer(key, lesson: "l", priority: 1, paths: [key])
                 _ = try await pull.store.match(
-                    [me.owner.worker], atMost: 2, for: SessionTask.pullType, affinityWait: .zero)
+                    [me.owner.worker], atMost: 2, for: SessionTask.chooser(affinityWait: .zero))
                 let claim = try #require(try await pull.claim(me, atMost: 1, request: key).first)
                 _ = try await pull.claim(me, request: key)
                 try await pull.store.withdraw([claim], of: PullRequest(me, id: key, jobsMax: 1))

@@ -21,6 +21,8 @@ package struct PullLedger: Sendable {
 
     /// Tests make tasks older instead of waiting.
     package static let affinityWait: Duration = .seconds(3_600)
+    private static let plugins = PullPlugins(
+        choosers: [SessionTask.chooser(affinityWait: affinityWait)], members: [SessionsFeature().pullMembers])
 
     package static func with(_ body: @Sendable (PullLedger) async throws -> Void) async throws {
         try await Ledger.with { ledger in
@@ -83,7 +85,7 @@ package struct PullLedger: Sendable {
     package func claim(_ caller: PullCaller, atMost count: Int = 100, request: String? = nil) async throws -> [ClaimID]
     {
         let request = PullRequest(caller, id: request ?? "\(UInt64.random(in: 0 ... .max))", jobsMax: count)
-        return try await store.claim(request, affinityWait: Self.affinityWait).claims
+        return try await store.claim(request, plugins: Self.plugins).claims
     }
 
     package func keys(_ caller: PullCaller, atMost count: Int = 100) async throws -> [String] {
@@ -93,7 +95,7 @@ package struct PullLedger: Sendable {
     /// Asks a person about a task, and returns the number of the task's last question.
     @discardableResult
     package func ask(_ question: String, _ claim: ClaimID, by caller: PullCaller) async throws -> Int {
-        _ = try await store.extend([(claim, nil, nil)], questions: [question], by: caller)
+        _ = try await store.extend([(claim, nil, nil)], additions: [ReportAddition(question: question)], by: caller)
         return try await store.questions(ofTask: claim.identity.key).last?.number ?? 0
     }
 

@@ -222,7 +222,7 @@ final class ContextAPI: Sendable {
 
     /// Whether a feature brings the subsystem. Its workers do not run the application's own handlers, so they are trusted less.
     func isBuiltIn(_ subsystem: String) -> Bool {
-        web.settings.features.pullTypes.contains { $0.subsystem == subsystem }
+        web.settings.features.builtInPullSubsystems.contains(subsystem)
     }
 
     // MARK: Locks and limits

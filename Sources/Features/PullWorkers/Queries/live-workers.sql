@@ -1,37 +1,25 @@
 -- Live pull workers, for operators.
 
--- name: sessionList :many
--- null: @name, @subsystem
--- Live pull workers with their jobs, each as a `SessionRecord`.
--- With @subsystem, it has only the workers and jobs of that subsystem.
-select json_strip_nulls(json_build_object(
-    'name', name, 'kind', profile -> 'kind', 'host', host, 'subsystems', subsystems, 'slots', slots,
-    'status', case when status <> 'draining' and id in (select worker from gaia.waiting_claims()) then 'waiting' else status end,
-    'capabilities', profile -> 'capabilities', 'lesson', profile -> 'lesson',
-    'zone', case when profile -> 'hours' <> '[]' then profile -> 'zone' end,
-    'hours', array(select hours from jsonb_array_elements(profile -> 'hours') hours order by hours ->> 'from'),
-    'busy_for_ms', case when busy_until > now() then gaia.to_ms(busy_until - now()) end,
-    'lease_ms', gaia.to_ms(lease_until - now()),
-    'jobs', array(
-        select json_build_object(
-            'id', subsystem || '/' || key, 'title', details -> 'title', 'lesson', details -> 'lesson',
-            'paths', coalesce(details -> 'paths', '[]'), 'attempt', attempt, 'running_ms', gaia.to_ms(now() - claimed_at),
-            'fraction', progress -> 'fraction', 'note', progress -> 'note')
-        from gaia.pull_claims_of(live.id, live.epoch), gaia.pull_details(subsystem, key) details
-        where subsystem = coalesce(@subsystem::text, subsystem)
-        order by taken_at, turn)))::text
+-- name: pullWorkerList :many
+-- returns: PullWorkerRecord
+-- Live pull workers with their jobs.
+select name, status = 'draining' as is_draining, to_json(array(
+    select json_build_object(
+        'id', subsystem || '/' || key, 'title', gaia.plugin_members(subsystem, key, 'list') -> 'title',
+        'runningMs', gaia.to_ms(now() - claimed_at), 'fraction', progress -> 'fraction', 'note', progress -> 'note')
+    from gaia.pull_claims_of(live.id, live.epoch)
+    order by taken_at, turn)) as jobs
 from gaia.live_pull_worker live
-where name = coalesce(@name::text, name) and coalesce(@subsystem::text = any (subsystems), true)
 order by name
 limit @limit;
 
--- name: sessionDrain :count
+-- name: pullWorkerDrain :count
 -- The worker gets no more jobs. It learns this from its next claim or renewal.
 with drained as (
     update gaia.worker set state = 'draining' where name = @name and mode = 'remote' and state <> 'gone' returning id
 )
 update gaia.pull_worker set drained = true where worker = (select id from drained);
 
--- name: sessionStates :many
+-- name: pullWorkerStates :many
 select id, case when status <> 'draining' and id in (select worker from gaia.waiting_claims()) then 'waiting' else status end as status
 from gaia.live_pull_worker;

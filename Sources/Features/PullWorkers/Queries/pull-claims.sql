@@ -5,11 +5,11 @@
 select set_config('lock_timeout', '250ms', true);
 
 -- name: pullClaim :many
--- null: @polls[], @affinity_wait_ms
+-- null: @polls[]
 select the_worker as worker, the_poll as poll, the_status as status, has_jobs
 from gaia.claim_pulled(
     principals => @principals, scopes => @scopes, workers => @workers, epochs => @epochs, requests => @requests, polls => @polls,
-    wanted => @jobs_max, affinity_wait_ms => @affinity_wait_ms);
+    wanted => @jobs_max, choosers => @choosers::jsonb);
 
 -- name: pullSingly :count
 -- Makes the claim of this transaction use gaia.claim_singly.
@@ -26,9 +26,9 @@ select coalesce(nullif(current_setting('gaia.refused_claim', true), ''), '{}')::
 -- step. So claims are left out that may have ended in a lost commit, or have begun such a step. To bound the answer, we also leave out
 -- claims with more than 4 MB of steps. A renewal lists all those claims, and the worker releases them.
 -- A step is left out if it has called a job that the worker cannot read. If the worker makes that call again, the error names the grant.
--- @readable: what each worker can read, separated by spaces.
+-- @readable: what each worker can read, separated by spaces. @blank_members: what a job gets in place of the members of a plugin.
 select coalesce((
-    select array_agg(json_build_object(
+    select array_agg(gaia.with_members(json_build_object(
         'id', subsystem || '/' || key, 'token', token, 'type', type, 'key', key, 'payload', payload::json, 'idempotency_key', job_key,
         'step_keys', coalesce(case when revisions is not null then (
             select json_object_agg(name, job_key || '/' || name || gaia.revision_suffix(revisions, name))
@@ -39,10 +39,9 @@ select coalesce((
         'steps', coalesce(case when steps > 0 then (
             select json_object_agg(step.name, gaia.pulled_step(step) order by step.number) from gaia.step
             where step.key = claim.key and step.subsystem = claim.subsystem and step.finished_at is not null
-              and (child_key is null or gaia.unreadable_type(readable, child_subsystem, child_key, step.finished_at) is null)) end, '{}'),
-        'notes', case when subsystem = any (built_in) then coalesce(gaia.pull_details(subsystem, key) -> 'notes', '[]') else '[]' end,
-        'briefing', case when subsystem = any (built_in) then gaia.pull_briefing(key, readable) end
-    )::text order by taken_at, priority desc, turn)
+              and (child_key is null or gaia.unreadable_type(readable, child_subsystem, child_key, step.finished_at) is null)) end, '{}')
+    ), coalesce(case when subsystem = any (built_in) then gaia.plugin_members(subsystem, key, 'claim', readable) end, @blank_members::json))
+    order by taken_at, priority desc, turn)
     from gaia.pull_claim claim, lateral (
         select subsystem || '/' || key || gaia.revision_suffix(revisions, '') as job_key,
             string_to_array(readable_words, ' ') || subsystem as readable) derived
@@ -153,25 +152,26 @@ from (
 ) locked;
 
 -- name: pullProgress :many
--- null: @fractions[], @notes[], @questions[]
+-- null: @fractions[], @notes[], @members[], @refusals[]
 -- Stores the progress of the claims that the epoch still owns, which extends them. A report without a fraction keeps the last fraction.
+-- @members and @refusals are for gaia.pass_on_report.
 update gaia.job
 set progress = jsonb_strip_nulls(jsonb_build_object(
     'fraction', coalesce(to_jsonb(round(fraction::numeric, 4)::float8), progress -> 'fraction', '0'),
     'note', coalesce(left(note, @note_length_max), progress ->> 'note'), 'at', gaia.time_text(now())))
-from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @fractions::float8[], @notes::text[], @questions::text[])
-    as given (subsystem, key, token, fraction, note, question)
+from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @fractions::float8[], @notes::text[], @members::text[],
+        @refusals::text[])
+    as given (subsystem, key, token, fraction, note, members, refusal)
 where job.subsystem = given.subsystem and job.key = given.key and job.token = given.token
   and worker = @worker and epoch = @epoch and state = 'running'
 returning job.subsystem, job.key, (progress - 'at')::text as progress,
-    gaia.pull_note(job.subsystem, job.key, @worker, note)::text as _noted,
-    case when question is not null then gaia.pull_ask(job, question)::text end as _asked;
+    gaia.pass_on_report(job.subsystem, job.key, job.worker, job.token, note, members::jsonb, refusal)::text as _passed_on;
 
 -- name: pullReceipts :count
 -- null: @notes[]
 -- Follows `SQL.complete` in its transaction, and records the outcomes that this transaction has written.
 with written as materialized (
-    select given.*, job.state, gaia.pull_note(subsystem, key, worker, note)
+    select given.*, job.state, gaia.pass_on_report(subsystem, key, worker, token, note, null, null)
     from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @workers::int8[], @epochs::int4[], @verbs::text[], @notes::text[])
         as given (subsystem, key, token, worker, epoch, verb, note), lateral (
         select state from gaia.job
@@ -186,7 +186,7 @@ on conflict on constraint pull_receipt_pkey do update set verb = excluded.verb, 
 
 -- name: pullSettle :count
 select gaia.settle_pulled(@subsystems, @keys, @taken_ats, @are_published, @are_released)::text, (
-    -- The sweep repairs a settlement that a crash has lost. But that of a task writes an event, which must not be written twice.
+    -- The sweep repairs a settlement that a crash has lost. But a plugin can write an event with it, and must not write it twice.
     select set_config('synchronous_commit', 'off', true)
     where not exists (select from gaia.pull_subsystem where name = any (@subsystems::text[]) and is_built_in));
 

@@ -95,13 +95,14 @@ select json_build_object('status', status, 'jobs', null)::text from gaia.live_pu
 
 -- name: pullStatus :one
 -- What a pull worker learns when it renews its lease: `Renewal` in openapi.json.
+-- @blank_members: what a job gets in place of the members of a plugin.
 select json_build_object(
     'status', status,
     'jobs', array(
-        select json_build_object(
+        select gaia.with_members(json_build_object(
             'id', subsystem || '/' || key, 'token', token,
-            'questions', coalesce(gaia.pull_details(subsystem, key) -> 'questions', '[]'),
-            'cancel', (select reason from gaia.cancellation where subsystem = claim.subsystem and key = claim.key and not claim.is_undoing))
+            'cancel', (select reason from gaia.cancellation where subsystem = claim.subsystem and key = claim.key and not claim.is_undoing)
+        ), coalesce(gaia.plugin_members(subsystem, key, 'renewal'), @blank_members::json))::json
         from gaia.pull_claims_of(live.id, live.epoch) claim))::text
 from gaia.live_pull_worker_by_id(@worker) live;
 

@@ -1,52 +1,4 @@
 -- How pull workers get jobs from gaia.backlog, and give them back. One call serves the requests of many workers.
---
--- A feature can bring a subsystem of its own, as sessions do. That subsystem has `is_built_in` and a chooser, and the feature defines
--- the functions whose names begin with gaia.own_. Without such a feature these functions do not exist, so a statement cannot name them.
--- It calls one of the next functions instead.
-
-create or replace function gaia.pull_details(the_subsystem text, the_key text) returns jsonb
-language plpgsql stable as $$
-begin
-    if exists (select from gaia.pull_subsystem where name = the_subsystem and is_built_in) then
-        return gaia.own_details(the_key);
-    end if;
-    return null;
-end $$;
-
-create or replace function gaia.pull_briefing(the_key text, readable text[]) returns json
-language plpgsql stable as $$
-begin
-    return gaia.own_briefing(the_key, readable);
-end $$;
-
-create or replace function gaia.pull_note(the_subsystem text, the_key text, the_worker bigint, note text) returns void
-language plpgsql as $$
-begin
-    if note <> '' and exists (select from gaia.pull_subsystem where name = the_subsystem and is_built_in) then
-        perform gaia.own_note(the_key, the_worker, note);
-    end if;
-end $$;
-
-create or replace function gaia.pull_ask(job gaia.job, question text) returns void
-language plpgsql as $$
-begin
-    if not exists (select from gaia.pull_subsystem where name = job.subsystem and is_built_in) then
-        raise exception 'only a task can have a ''question''; let any other job wait for a signal' using errcode = 'GA006';
-    end if;
-    perform gaia.own_ask(job, question);
-end $$;
-
--- The claims that wait for a person's answer. The claim limit does not apply to them.
-create or replace function gaia.waiting_claims() returns table (subsystem text, key text, worker bigint)
-language plpgsql stable as $$
-begin
-    if exists (
-        select from gaia.pull_subsystem,
-            lateral (select from gaia.backlog where backlog.subsystem = name and taken_at is not null limit 1) taken
-        where is_built_in) then
-        return query select * from gaia.own_waiting_claims();
-    end if;
-end $$;
 
 -- The rows of the backlog that a claim request has picked. This is a lookup like those in lookups.functions.sql.
 create or replace function gaia.picked_for(the_worker bigint, the_request text) returns setof gaia.backlog
@@ -138,7 +90,7 @@ declare
     has_dropped boolean := false;
 begin
     for picked in
-        select batch.*, attempts_max, repeatable, is_built_in
+        select batch.*, attempts_max, repeatable, on_claim
         from (
             select subsystem, array_agg(key) filter (where fits) as keys, array_agg(key) as all_keys, array_agg(taken_at) as taken_ats
             from (
@@ -165,8 +117,8 @@ begin
         else
             claimed := gaia.claim_taken(picked.subsystem, picked.keys, picked.attempts_max, picked.repeatable);
         end if;
-        if picked.is_built_in then
-            perform gaia.own_claims(claimed);
+        if picked.on_claim is not null then
+            execute format('select gaia.%I($1)', picked.on_claim) using claimed;
         end if;
         continue when cardinality(claimed) = cardinality(picked.all_keys);
         has_dropped := has_dropped or cardinality(claimed) < cardinality(picked.keys);
@@ -189,10 +141,10 @@ end $$;
 -- of a request that has jobs gets no more.
 -- - scopes: one scope per line.
 -- - polls: null for the first try of a request. While the request waits, further tries pass the number that the first try returned.
--- - affinity_wait_ms: for the chooser of a built-in subsystem. Null if its feature is off; then that subsystem hands out no jobs.
+-- - choosers: the settings of their choosers, by built-in subsystem. If a plugin is off, its subsystem is missing and hands out no jobs.
 create or replace function gaia.claim_pulled(
     principals text[], scopes text[], workers bigint[], epochs integer[], requests text[], polls bigint[], wanted integer[],
-    affinity_wait_ms bigint) returns table (the_worker bigint, the_poll bigint, the_status text, has_jobs boolean)
+    choosers jsonb) returns table (the_worker bigint, the_poll bigint, the_status text, has_jobs boolean)
 language plpgsql as $$
 declare
     begun record;
@@ -233,11 +185,11 @@ begin
 
     select array_agg(name order by name), coalesce(array_agg(name) filter (where is_built_in), '{}') into offering, built_in
     from gaia.pull_subsystem
-    where name = any (begun.subsystems) and (not is_built_in or affinity_wait_ms is not null) and gaia.backlog_wait_ms(name) = 0;
+    where name = any (begun.subsystems) and (not is_built_in or choosers ? name) and gaia.backlog_wait_ms(name) = 0;
     if offering is not null then
         perform gaia.wake_backlog(name) from unnest(offering) name;
         if built_in <> '{}' then
-            perform set_config('gaia.affinity_wait_ms', affinity_wait_ms::text, true);
+            perform set_config('gaia.chooser_settings', choosers::text, true);
         end if;
         -- The subsystems of a worker take turns at being asked first.
         turns := array(

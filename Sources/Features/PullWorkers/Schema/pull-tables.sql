@@ -7,8 +7,13 @@ create table gaia.pull_subsystem (
     -- How long a claim lasts without progress.
     claim_limit_ms bigint not null check (claim_limit_ms > 0),
     repeatable boolean not null,
-    -- A feature brings this subsystem, with its job type and its chooser: see the top of pull-claims.sql.
-    is_built_in boolean not null default false
+    -- A plugin brings this subsystem, with its job type and its chooser.
+    is_built_in boolean not null default false,
+    -- The names of the plugin's functions in the schema gaia: see pull-plugins.sql. Each can be null.
+    on_claim text,
+    on_report text,
+    describer text,
+    waiting_lister text
 );
 
 -- What a pull worker has in addition to its row in gaia.worker. With a foreign key, a failure in this table would stop the engine's

@@ -2,57 +2,40 @@ import FleetModel
 import FleetStore
 import PostgresClient
 
-/// A live pull worker and what it does. Its JSON is `Session` in `/openapi.json`.
-package struct SessionRecord: Sendable, Codable {
-    package struct Job: Sendable, Codable {
+/// A live pull worker and its jobs, for the pages.
+struct PullWorkerRecord: Sendable {
+    struct Job: Sendable, Decodable {
         /// `SUBSYSTEM/KEY`.
-        package let id: String
-        /// Nil unless it is a task.
-        package let title, lesson: String?
-        package let paths: [String]
-        package let attempt: Int
-        package let runningMs: Int
+        let id: String
+        /// Only a plugin can give a job a title.
+        let title: String?
+        let runningMs: Int
         /// The last progress report.
-        package let fraction: Double?
-        package let note: String?
+        let fraction: Double?
+        let note: String?
     }
 
-    package let name, kind, host: String
-    /// `ready`, `busy`, `waiting` (for a person) or `draining`.
-    package let status: String
-    package let subsystems, capabilities: [String]
-    package let slots: Int
-    package let lesson, zone: String?
-    package let hours: [PullProfile.Hours]
-    /// For how much longer it is busy, and how much of its lease is left.
-    package let busyForMs: Int?
-    package let leaseMs: Int
-    package let jobs: [Job]
+    let name: String
+    let isDraining: Bool
+    let jobs: [Job]
 }
 
 /// Pull workers, for operators.
 extension FleetStore {
-    /// Up to 10,000 live pull workers, sorted by name.
-    ///
-    /// - Parameter subsystem: leaves out the workers and jobs of other subsystems.
-    package func sessions(named name: String? = nil, of subsystem: String? = nil, atMost limit: Int = 10_000)
-        async throws
-        -> [SessionRecord]
-    {
-        try await pool.execute(SQL.sessionList(subsystem: subsystem, name: name, limit: limit)).map {
-            try PayloadCoding.decode(SessionRecord.self, from: Array($0.utf8), snakeCase: true)
-        }
+    /// The live pull workers, sorted by name.
+    func pullWorkers(atMost limit: Int) async throws -> [PullWorkerRecord] {
+        try await pool.execute(SQL.pullWorkerList(limit: limit))
     }
 
     /// The status of each live pull worker, by its id.
     func pullWorkerStates() async throws -> [Int64: String] {
-        try await pool.execute(SQL.sessionStates()).reduce(into: [:]) { $0[$1.id] = $1.status }
+        try await pool.execute(SQL.pullWorkerStates()).reduce(into: [:]) { $0[$1.id] = $1.status }
     }
 
     /// Gives a pull worker no more jobs.
     ///
     /// - Returns: false if no live worker has this name.
-    package func drain(session name: String) async throws -> Bool {
-        try await pool.execute(SQL.sessionDrain(name: name)) > 0
+    package func drain(pullWorker name: String) async throws -> Bool {
+        try await pool.execute(SQL.pullWorkerDrain(name: name)) > 0
     }
 }

@@ -76,7 +76,7 @@ package struct PulledAttempt: Sendable {
 package struct PulledOutcome: Sendable {
     package let claim: ClaimID
     package let outcome: Outcome
-    /// For the next session that gets the task.
+    /// For the plugin of the job's subsystem, if it has one.
     package let note: String?
     /// The server that has stored the jobs that the attempt has enqueued.
     let enqueuedOn: String?
@@ -160,16 +160,17 @@ package struct TimedClaim: Sendable {
 extension FleetStore {
     /// Stores progress, which extends the claims.
     ///
-    /// - Parameter questions: for each report, what its task asks a person, if anything. An empty one withdraws the open question.
+    /// - Parameter additions: for each report, what a plugin has read from it.
     /// - Returns: for each report, the attempt and its progress as JSON; nil if the claim is stale.
     package func extend(
-        _ reports: [(claim: ClaimID, fraction: Double?, note: String?)], questions: [String?] = [],
+        _ reports: [(claim: ClaimID, fraction: Double?, note: String?)], additions: [ReportAddition?] = [],
         by caller: PullCaller
     ) async throws -> [(attempt: PulledAttempt, progress: String)?] {
         let (claims, owner) = (reports.map(\.claim), caller.owner)
         let write = SQL.pullProgress(
             noteLengthMax: JobProgress.noteCharactersMax, subsystems: claims.subsystems, keys: claims.keys,
-            tokens: claims.tokens, fractions: reports.map(\.fraction), notes: reports.map(\.note), questions: questions,
+            tokens: claims.tokens, fractions: reports.map(\.fraction), notes: reports.map(\.note),
+            members: additions.map { $0?.members }, refusals: additions.map { $0?.refusal },
             worker: owner.worker, epoch: owner.epoch)
         let (written, rows, worker) = try await refusable(
             write.after(Self.locking(claims, of: owner))
@@ -324,9 +325,9 @@ extension FleetStore {
         let unchanged = SQL.pullExpire(
             subsystem: identity.subsystem, key: identity.key, lastReport: claim.reportedAt,
             isPastDeadline: failure.kind == .permanent, term: term)
-        let receipt: PullReceipt = try await pool.withTransaction { session in
-            try await session.script(SQL.pullHurry)
-            let (name, rows) = try await session.execute(
+        let receipt: PullReceipt = try await pool.withTransaction { transaction in
+            try await transaction.script(SQL.pullHurry)
+            let (name, rows) = try await transaction.execute(
                 unchanged.after(Self.locking([claim.id], of: claim.owner))
                     .and(Self.attempts([(claim.id, claim.owner, .fail)])))
             guard let name, let row = rows.first, let attempt = try PulledAttempt(row, claim.id, worker: name)
@@ -336,7 +337,7 @@ extension FleetStore {
             // The number of attempts ends these retries, however old the job is.
             let completion = attempt.completion(
                 .failed(failure), by: claim.owner, retryAgeMax: attempt.ownership.age + RetryPolicy.ageDefault)
-            try await session.execute(Self.completing([completion], worker: name).before(SQL.pullPatientCommit()))
+            try await transaction.execute(Self.completing([completion], worker: name).before(SQL.pullPatientCommit()))
             return .written(attempt, completion.settlement, finishedAt: nil, waiters: [])
         }
         if let delivery = receipt.delivery(isPublished: false, verb: .fail) { try await settle(pulled: [delivery]) }

@@ -41,13 +41,13 @@ package struct PullAnswer: Sendable {
 extension FleetStore {
     /// Claims jobs for one request, without waiting.
     ///
-    /// - Parameter affinityWait: for built-in subsystems. With nil, they hand out no jobs.
+    /// - Parameter plugins: a built-in subsystem hands out no jobs unless they have its chooser.
     /// - Throws: ``PullRefusal`` or `PostgresError`.
-    package func claim(_ request: PullRequest, affinityWait: Duration? = nil) async throws -> PullAnswer {
+    package func claim(_ request: PullRequest, plugins: PullPlugins = PullPlugins()) async throws -> PullAnswer {
         do {
-            if let answer = try await claim([request], affinityWait, .alone)[0] { return answer }
+            if let answer = try await claim([request], plugins, .alone)[0] { return answer }
         } catch  where DatabaseFault.refusal(error) != nil {
-            if let answer = try await claim([request], affinityWait, .singly)[0] { return answer }
+            if let answer = try await claim([request], plugins, .singly)[0] { return answer }
         }
         // The claim was refused. Find out why.
         let slots = try await refusable(request.caller.check()).slots
@@ -63,11 +63,13 @@ extension FleetStore {
     /// Claims jobs for many requests in one transaction.
     ///
     /// - Returns: an answer for each; nil if it must be sent alone.
-    package func claim(together requests: [PullRequest], affinityWait: Duration? = nil) async throws -> [PullAnswer?] {
+    package func claim(together requests: [PullRequest], plugins: PullPlugins = PullPlugins()) async throws
+        -> [PullAnswer?]
+    {
         var workers: Set<Int64> = []
         let isFirst = requests.map { workers.insert($0.caller.owner.worker).inserted }
         let distinct = zip(requests, isFirst).filter(\.1).map(\.0)
-        var answers = try await claim(distinct, affinityWait, .shared)[...]
+        var answers = try await claim(distinct, plugins, .shared)[...]
         return isFirst.map { $0 ? answers.removeFirst() : nil }
     }
 
@@ -79,14 +81,14 @@ extension FleetStore {
         case singly
     }
 
-    private func claim(_ requests: [PullRequest], _ affinityWait: Duration?, _ way: ClaimWay) async throws
+    private func claim(_ requests: [PullRequest], _ plugins: PullPlugins, _ way: ClaimWay) async throws
         -> [PullAnswer?]
     {
         let callers = requests.map(\.caller)
         let claim = SQL.pullClaim(
             principals: callers.map(\.credential.hash), scopes: callers.map(\.credential.scopeLines),
             workers: callers.map(\.owner.worker), epochs: callers.map(\.owner.epoch), requests: requests.map(\.id),
-            polls: requests.map(\.poll), jobsMax: requests.map(\.jobsMax), affinityWait: affinityWait)
+            polls: requests.map(\.poll), jobsMax: requests.map(\.jobsMax), choosers: plugins.chooserSettings)
         let rows: [SQL.PullClaimRow]
         var refused: (job: JobIdentity, error: String)?
         switch way {
@@ -104,17 +106,19 @@ extension FleetStore {
         }
         // In a second transaction, so that a process that stops reading a large answer does not keep the backlog locked.
         let lucky = requests.filter { served.contains($0.caller.owner.worker) }
-        for (request, jobs) in zip(lucky, try await claimedJobs(lucky.map { ($0.caller, $0.id) })) {
+        for (request, jobs) in zip(lucky, try await claimedJobs(lucky.map { ($0.caller, $0.id) }, plugins)) {
             answers[request.caller.owner.worker]?.jobs = jobs
         }
         return requests.map { answers[$0.caller.owner.worker] }
     }
 
     /// The jobs of each request as JSON. Without a request, all jobs of the worker.
-    func claimedJobs(_ requests: [(caller: PullCaller, id: String?)]) async throws -> [[String]] {
+    func claimedJobs(_ requests: [(caller: PullCaller, id: String?)], _ plugins: PullPlugins) async throws -> [[String]]
+    {
         if requests.isEmpty { return [] }
         return try await pool.execute(
             SQL.pullJobs(
+                blankMembers: plugins.blankClaim,
                 workers: requests.map(\.caller.owner.worker), epochs: requests.map(\.caller.owner.epoch),
                 requests: requests.map(\.id),
                 readable: requests.map { $0.caller.credential.readable.joined(separator: " ") }))
@@ -147,10 +151,10 @@ extension FleetStore {
     }
 
     /// The same for a built-in subsystem.
-    package func match(_ waiting: [Int64], atMost limit: Int, for type: PullType, affinityWait: Duration) async throws
+    package func match(_ waiting: [Int64], atMost limit: Int, for chooser: PullChooser) async throws
         -> [Int64]
     {
-        try await pool.execute(type.match(waiting, affinityWait, limit))
+        try await pool.execute(chooser.match(waiting, limit))
     }
 
     /// Frees the jobs of a request, because its response was not sent. Call it at most once for each answer.

@@ -6,18 +6,7 @@ import FoundationEssentials
 import PostgresClient
 
 /// What a pull worker says about itself when it registers.
-package struct PullProfile: Sendable, Encodable {
-    /// The hours of the day when a session prefers a lesson.
-    package struct Hours: Sendable, Codable, Equatable {
-        package var lesson: String
-        /// `HH:MM`. If `to` is not later than `from`, it is on the next day.
-        package var from, to: String
-
-        package init(lesson: String, from: String, to: String) {
-            (self.lesson, self.from, self.to) = (lesson, from, to)
-        }
-    }
-
+package struct PullProfile: Sendable {
     /// A type that the worker runs.
     package struct TypeEntry: Sendable, Encodable {
         package var name: String
@@ -45,12 +34,6 @@ package struct PullProfile: Sendable, Encodable {
     package var kind = "worker"
     /// The version of that program. The history marks each new one.
     package var release: String?
-    package var capabilities: [String] = []
-    /// A session's own lesson.
-    package var lesson: String?
-    package var hours: [Hours] = []
-    /// The time zone of ``hours``.
-    package var zone = "UTC"
     /// The id under which this process lost its lease. Its jobs then do not count as having killed it.
     package var previous: Int64?
     /// A random id of the process. With it, a late copy of its registration does not count as a restart.
@@ -61,9 +44,38 @@ package struct PullProfile: Sendable, Encodable {
     package var types: [TypeEntry]?
     /// What the ledger keeps of ``types``: the names of those that it must not repeat. A client does not send it.
     fileprivate var unrepeatable: [String]?
+    /// The members of plugins. In JSON they are beside the others.
+    package var additions: [String: JSONValue] = [:]
 
     package init(name: String, host: String, subsystems: [String]) {
         (self.name, self.host, self.subsystems) = (name, host, subsystems)
+    }
+}
+
+extension PullProfile: Encodable {
+    private struct Member: CodingKey, ExpressibleByStringLiteral {
+        let stringValue: String
+        var intValue: Int? { nil }
+
+        init(stringValue: String) { self.stringValue = stringValue }
+        init(stringLiteral name: String) { stringValue = name }
+        init?(intValue _: Int) { nil }
+    }
+
+    package func encode(to encoder: any Encoder) throws {
+        var members = encoder.container(keyedBy: Member.self)
+        try members.encode(name, forKey: "name")
+        try members.encode(host, forKey: "host")
+        try members.encode(subsystems, forKey: "subsystems")
+        try members.encode(slots, forKey: "slots")
+        try members.encode(kind, forKey: "kind")
+        try members.encodeIfPresent(release, forKey: "release")
+        try members.encodeIfPresent(previous, forKey: "previous")
+        try members.encodeIfPresent(instance, forKey: "instance")
+        try members.encode(continues, forKey: "continues")
+        try members.encodeIfPresent(types, forKey: "types")
+        try members.encodeIfPresent(unrepeatable, forKey: "unrepeatable")
+        for (name, value) in additions { try members.encode(value, forKey: Member(stringValue: name)) }
     }
 }
 
@@ -161,7 +173,7 @@ extension FleetStore {
     /// - Returns: its epoch, and the jobs that it already has, each as JSON.
     package func register(
         _ profile: PullProfile, with credential: PullCredential, lease: Duration,
-        workersMax: Int = PullSettings().workersMax
+        workersMax: Int = PullSettings().workersMax, plugins: PullPlugins = PullPlugins()
     ) async throws -> (owner: WorkerEpoch, jobs: [String]) {
         func json(_ value: some Encodable) throws -> String {
             String(decoding: try JSONEncoder().encode(value), as: UTF8.self)
@@ -184,7 +196,7 @@ extension FleetStore {
             registration = registration.before(remembering).before(check)
         }
         let owner = try await refusable(registration)
-        return (owner, try await claimedJobs([(PullCaller(credential, owner: owner), nil)])[0])
+        return (owner, try await claimedJobs([(PullCaller(credential, owner: owner), nil)], plugins)[0])
     }
 
     /// Renews a lease. That does not extend the worker's claims.
@@ -192,10 +204,11 @@ extension FleetStore {
     /// - Parameters:
     ///   - busy: for how long the worker wants no new jobs; nil changes nothing.
     ///   - notStopping: the jobs whose handlers it cannot stop, as `SUBSYSTEM/KEY`.
-    /// - Returns: its status, and its jobs with their questions and requests to cancel them, as JSON. The jobs are null while
+    /// - Returns: its status, and its jobs with the requests to cancel them, as JSON. The jobs are null while
     ///   their table is locked.
     package func renew(
-        _ caller: PullCaller, lease: Duration, busy: Duration? = nil, notStopping: [String] = []
+        _ caller: PullCaller, lease: Duration, busy: Duration? = nil, notStopping: [String] = [],
+        plugins: PullPlugins = PullPlugins()
     ) async throws -> String {
         let (worker, epoch) = (caller.owner.worker, caller.owner.epoch)
         // The check comes after the update has locked the row, so the epoch cannot end in between.
@@ -204,8 +217,9 @@ extension FleetStore {
         ).before(caller.check())
         let stuck: PostgresQuery<Int> =
             notStopping.isEmpty ? .skipped(0) : SQL.pullNotStopping(worker: worker, epoch: epoch, jobs: notStopping)
+        let status = SQL.pullStatus(blankMembers: plugins.blankRenewal, worker: worker)
         do {
-            return try await refusable(SQL.pullStatus(worker: worker).after(stuck).impatient.after(renewal))
+            return try await refusable(status.after(stuck).impatient.after(renewal))
         } catch  where DatabaseFault.isLock(error) {
             // Maintenance has locked a table of jobs. The lease must not end for that.
             return try await refusable(SQL.pullStatusWithoutJobs(worker: worker).after(renewal))

@@ -1,4 +1,4 @@
--- The questions of tasks. Sessions ask them with gaia.own_ask.
+-- The questions of tasks. Sessions ask them with gaia.ask_question.
 
 -- name: questionList :many
 -- returns: Question

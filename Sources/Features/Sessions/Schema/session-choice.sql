@@ -241,8 +241,7 @@ end $$;
 create or replace function gaia.choose_task(the_worker bigint, has_limits boolean) returns text
 language plpgsql as $$
 declare
-    -- gaia.claim_pulled has set this for the transaction.
-    affinity_wait constant interval := gaia.from_ms(current_setting('gaia.affinity_wait_ms')::bigint);
+    affinity_wait constant interval := gaia.from_ms((gaia.chooser_settings('session') ->> 'affinity_wait_ms')::float8);
     caller constant gaia.free_session := (select session from gaia.free_session session where id = the_worker);
     heads constant gaia.ready_task[] := array(select head from gaia.task_heads() head);
     reserving constant gaia.ready_task[] := gaia.reserving_tasks(heads, has_limits);

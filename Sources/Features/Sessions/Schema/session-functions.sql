@@ -16,7 +16,7 @@ begin
     insert into gaia.session values (new.worker, gaia.texts_of(new.profile -> 'capabilities'))
     on conflict (worker) do update set capabilities = excluded.capabilities;
     insert into gaia.preference (worker, lesson, starts, ends, zone)
-    select new.worker, hours ->> 'lesson', (hours ->> 'from')::time, (hours ->> 'to')::time, new.profile ->> 'zone'
+    select new.worker, hours ->> 'lesson', (hours ->> 'from')::time, (hours ->> 'to')::time, coalesce(new.profile ->> 'zone', 'UTC')
     from jsonb_array_elements(new.profile -> 'hours') hours
     union all
     select new.worker, new.profile ->> 'lesson', null, null, null where new.profile ->> 'lesson' is not null;
@@ -62,7 +62,7 @@ create or replace trigger session_announced after insert or update of state, epo
 for each row when (new.mode = 'remote') execute function gaia.announce_session();
 
 -- Adds an event for each of these tasks that was just claimed. gaia.follow_task adds the event for the end of the claim.
-create or replace function gaia.own_claims(keys text[]) returns void
+create or replace function gaia.announce_tasks(keys text[]) returns void
 language plpgsql as $$
 declare
     claim gaia.task_claim;
@@ -293,7 +293,7 @@ create or replace trigger job_task after update of payload or delete on gaia.job
 for each row when (old.subsystem = 'session') execute function gaia.delete_task();
 
 -- What a claim, a renewal and the list of sessions say about a task.
-create or replace function gaia.own_details(the_key text) returns jsonb
+create or replace function gaia.task_details(the_key text) returns jsonb
 language plpgsql stable as $$
 begin
     return (
@@ -306,7 +306,7 @@ begin
 end $$;
 
 -- Adds a note to a task, unless it repeats the last one. A task keeps its last 20 notes.
-create or replace function gaia.own_note(the_key text, the_worker bigint, note text) returns void
+create or replace function gaia.add_task_note(the_key text, the_worker bigint, note text) returns void
 language plpgsql as $$
 begin
     update gaia.task set notes = case when jsonb_array_length(notes) < 20 then notes else notes - 0 end || entry
@@ -321,28 +321,44 @@ from gaia.task_question asked, gaia.job_by_key('session', asked.key) job
 where asked.state = 'open' and finished_at is null
   and (is_undoing or not exists (select from gaia.cancellation_by_key('session', asked.key)));
 
-create or replace function gaia.own_waiting_claims() returns table (subsystem text, key text, worker bigint)
-language sql stable as $$ select 'session', key, worker from gaia.open_question where worker is not null $$;
+create or replace function gaia.asking_tasks() returns table (key text, worker bigint)
+language plpgsql stable as $$
+begin
+    return query select asked.key, asked.worker from gaia.open_question asked where asked.worker is not null;
+end $$;
 
 -- Asks a person about a running task, whose job is locked. A task has one open question: a new one withdraws it, and so does an empty one.
-create or replace function gaia.own_ask(job gaia.job, the_question text) returns void
+create or replace function gaia.ask_question(the_key text, the_worker bigint, the_token bigint, the_question text) returns void
 language plpgsql as $$
 begin
     -- A repeat of the last question, also in a later attempt, keeps its number and its answer.
-    update gaia.task_question set token = job.token
-    where number = (select max(number) from gaia.task_question where key = job.key) and question = the_question and state <> 'withdrawn';
+    update gaia.task_question set token = the_token
+    where number = (select max(number) from gaia.task_question where key = the_key) and question = the_question and state <> 'withdrawn';
     if found then
         return;
     end if;
-    update gaia.task_question set state = 'withdrawn' where key = job.key and state = 'open';
+    update gaia.task_question set state = 'withdrawn' where key = the_key and state = 'open';
     if the_question = '' then
         return;
     end if;
     -- A task keeps 50 questions. Old questions without an answer are deleted first.
     delete from gaia.task_question
-    where number = any (array(select number from gaia.task_question where key = job.key order by answer is null, number desc offset 49));
+    where number = any (array(select number from gaia.task_question where key = the_key order by answer is null, number desc offset 49));
     insert into gaia.task_question (key, session, token, question)
-    select key, (select name from gaia.worker where id = job.worker), job.token, the_question from gaia.task where key = job.key;
+    select key, (select name from gaia.worker where id = the_worker), the_token, the_question from gaia.task where key = the_key;
+end $$;
+
+-- Stores the note and the question of a report.
+create or replace function gaia.receive_task_report(the_key text, the_worker bigint, the_token bigint, note text, members jsonb)
+returns void
+language plpgsql as $$
+begin
+    if note <> '' then
+        perform gaia.add_task_note(the_key, the_worker, note);
+    end if;
+    if members ? 'question' then
+        perform gaia.ask_question(the_key, the_worker, the_token, members ->> 'question');
+    end if;
 end $$;
 
 -- Stores the answer to an open question. Otherwise `refusal` says why not. `task` is null if there is no such question.
@@ -378,11 +394,11 @@ exception when data_exception or program_limit_exceeded then
 end $$;
 
 -- `Briefing` in openapi.json. It is bounded, so that it does not fill a model's context.
-create or replace function gaia.own_briefing(the_key text, readable text[]) returns json
+create or replace function gaia.task_briefing(the_key text, readable text[]) returns json
 language plpgsql stable as $$
 begin
     return json_build_object(
-        'questions', coalesce(gaia.own_details(the_key) -> 'questions', '[]'),
+        'questions', coalesce(gaia.task_details(the_key) -> 'questions', '[]'),
         'upstream', array(
             select json_strip_nulls(json_build_object(
                 'id', upstream_subsystem || '/' || upstream_key, 'state', upstream.state,
@@ -401,6 +417,18 @@ begin
             ) upstream on true),
         'upstream_omitted', (
             select greatest(count(*) - 50, 0) from gaia.dependency where subsystem = 'session' and key = the_key and not is_call));
+end $$;
+
+-- The members that a task has in addition to those of every job: see `SessionsFeature.pullMembers`.
+create or replace function gaia.describe_task(the_key text, place text, readable text[]) returns json
+language plpgsql stable as $$
+declare
+    details constant pg_catalog.jsonb := gaia.task_details(the_key);
+begin
+    return case place
+        when 'claim' then json_build_object('notes', coalesce(details -> 'notes', '[]'), 'briefing', gaia.task_briefing(the_key, readable))
+        when 'renewal' then json_build_object('questions', coalesce(details -> 'questions', '[]'))
+        else json_build_object('title', details -> 'title') end;
 end $$;
 
 -- How far each task is. A task is stuck if it cannot go on without a person.

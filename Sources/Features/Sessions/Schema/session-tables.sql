@@ -3,7 +3,9 @@
 
 insert into gaia.subsystem (name, since, mode, is_remote, chooser) values ('session', null, 'fair', true, 'choose_task')
 on conflict (name) do update set mode = 'fair', is_remote = true, chooser = excluded.chooser;
-insert into gaia.pull_subsystem (name, attempts_max, claim_limit_ms, repeatable, is_built_in) values ('session', 3, 600000, true, true);
+insert into gaia.pull_subsystem (
+    name, attempts_max, claim_limit_ms, repeatable, is_built_in, on_claim, on_report, describer, waiting_lister)
+values ('session', 3, 600000, true, true, 'announce_tasks', 'receive_task_report', 'describe_task', 'asking_tasks');
 
 -- A lesson groups tasks. It needs a row only to have a title or to be closed.
 create table gaia.lesson (
