@@ -51,45 +51,15 @@ extension Publication {
         if !isFlawed { required = [rejection.deadLetter(delivery, worker: worker, frameMax: frameMax)] }
     }
 
-    /// For an attempt whose outcome is in the ledger.
-    ///
-    /// - Parameters:
-    ///   - finishedAt: nil if the job has not ended, such as before a retry.
-    ///   - slow: a job with a subject that took longer causes a `SubjectEvent` of the kind `slow`.
+    /// For a run whose outcome is in the ledger: see ``EndingAttempt``.
     package init(
         _ settled: SettledRun, finishedAt: String?, attempt: Int, _ waiters: [Waiter], worker: String, slow: Duration
     ) {
-        let ownership = settled.run.ownership
-        self.init(
-            settled.settlement, of: settled.run.arrival.job, ran: settled.attempt,
-            took: ownership.age + (settled.ended - settled.run.startedAt),
-            finishedAt: finishedAt, attempt: attempt, waiters, worker: worker, slow: slow)
-        self.settledRun = settled
-    }
-
-    /// The same for any attempt, also that of a remote worker.
-    ///
-    /// - Parameters:
-    ///   - ran: the number of the attempt that has ended.
-    ///   - attempt: the attempts that the job has used.
-    package init(
-        _ settlement: Settlement, of job: Job, ran: Int, took: Duration, finishedAt: String?, attempt: Int,
-        _ waiters: [Waiter], worker: String, slow: Duration
-    ) {
-        self.init()
-        guard settlement.state.isFinal else {
-            bestEffort = settlement.events(job, attempt: ran, worker: worker, took: took, slow: slow)
-            return
-        }
-        var output: String?
-        if case .succeed(let value) = settlement { output = value }
-        let result = JobResult(
-            identity: job.identity, type: job.type.name, state: settlement.state, attempt: attempt,
-            finishedAt: finishedAt ?? "", output: output,
-            error: settlement.failure?.document(attempt: ran, worker: worker))
-        bestEffort = settlement.events(
-            job, attempt: ran, worker: worker, took: took, slow: slow, result: result)
-        answer(with: result, replyTo: job.replyTo, correlationID: job.correlationID, waiters: waiters)
+        let run = settled.run
+        self = run.publication(
+            of: settled.settlement, number: settled.attempt, took: run.ownership.age + (settled.ended - run.startedAt),
+            finishedAt: finishedAt, attemptsUsed: attempt, waiters, worker: worker, slow: slow)
+        settledRun = settled
     }
 
     /// Adds the trace context to every message.

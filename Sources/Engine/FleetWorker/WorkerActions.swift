@@ -207,12 +207,7 @@ extension Worker {
 
     private func publish(_ batch: [Publication], _ lane: Publishing.Lane) async {
         jobMetrics.published.record(batch.count)
-        var messages: [AMQPMessage] = []
-        messages.reserveCapacity(batch.count)
-        for publication in batch {
-            messages += publication.required
-            messages += publication.bestEffort
-        }
+        let messages = batch.messages
         let outcomes = await publisher.publish(messages, within: lane == .slow ? Publishing.slowWait : nil)
         let isOpen = publisher.isOpen
         if outcomes.contains(.confirmed) { lastConfirmed.withLock { $0 = .now } }

@@ -255,7 +255,7 @@ extension Worker {
         let written =
             !canChange
             ? settledRuns
-            : zip(settledRuns, completions).map { SettledRun(run: $0.run, ended: $0.ended, settlement: $1.settlement) }
+            : zip(settledRuns, completions).map { SettledRun(run: $0.run, ended: $0.ended, completion: $1) }
         configuration.fault?.reach(.completed, settledRuns.map(\.run.arrival.job.key))
         let now = ContinuousClock.now
         if let worker = written.first?.run.owner.worker {

@@ -40,18 +40,14 @@ actor PullDuty {
         var events: [AMQPMessage] = []
         for (claim, failure) in watch.expired(claims, at: .now) {
             do {
-                guard
-                    case .written(let attempt, let settlement, _, _) = try await store.expire(
-                        claim, with: failure, term: term)
-                else { continue }
+                let receipt = try await store.expire(claim, with: failure, term: term)
+                guard case .written(let attempt, let settlement, _, _) = receipt else { continue }
                 history.count(settlement, of: attempt.job.type, attempt.ownership, ran: attempt.duration)
                 JobMetrics.count(settlement, of: attempt.job.type, in: record.factory)
                 logger.notice(
                     "\(settlement.state.rawValue): \(claim.id.identity) on \(attempt.worker): \(failure.message)")
-                if settlement.state.isFinal { continue }
-                events += settlement.events(
-                    attempt.job, attempt: attempt.ownership.attempt, worker: attempt.worker,
-                    took: attempt.ownership.age, slow: .zero)
+                // The result of a job that has ended is published like any other that the leader finds.
+                if !settlement.state.isFinal { events += receipt.publication(slow: .zero).bestEffort }
             } catch  where DatabaseFault.isLocal(error) {
                 // The other claims must not wait for this one. The next round tries it again.
                 logger.warning("the expired claim of \(claim.id.identity) cannot be ended: \(error)")

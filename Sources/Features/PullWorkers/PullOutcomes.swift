@@ -7,7 +7,7 @@ import HTTPTypes
 import Logging
 import Synchronization
 
-/// Ends the attempts of pull workers in the steps of a Swift worker: write the outcome, publish the result, settle the delivery.
+/// Ends the attempts of pull workers in the steps of ``EndingAttempt``: write the outcome, publish the result, settle the delivery.
 /// If this process dies in between, the leader's sweep does the rest.
 ///
 /// Requests that arrive together go through these steps together, and then claim their next jobs together.
@@ -135,9 +135,9 @@ final class PullOutcomes: Sendable {
     /// - Returns: for each request, the deliveries to settle.
     private func publish(_ requests: [(receipts: [PullReceipt], report: PullReport)]) async -> [[PulledDelivery]] {
         let publications = requests.flatMap(\.receipts).map(publication)
-        var published = await publish(messages: publications.map { $0.map { $0.required + $0.bestEffort } ?? [] })[...]
+        var published = await confirm(publications)[...]
         do {
-            try await store.answered(zip(publications, published).flatMap { $1 ? $0?.waiters ?? [] : [] })
+            try await store.answered(zip(publications, published).flatMap { $1 ? $0.waiters : [] })
         } catch {
             logger.warning("the leader must answer the repeats of \(publications.count) jobs: \(error)")
             published = publications.map { _ in false }[...]
@@ -148,15 +148,9 @@ final class PullOutcomes: Sendable {
         }
     }
 
-    private func publication(_ receipt: PullReceipt) -> Publication? {
-        guard case .written(let attempt, let settlement, let finishedAt, let waiters) = receipt else {
-            return nil
-        }
-        let ownership = attempt.ownership
-        var publication = Publication(
-            settlement, of: attempt.job, ran: ownership.attempt, took: ownership.age, finishedAt: finishedAt?.iso8601,
-            attempt: ownership.attempt, waiters, worker: attempt.worker, slow: slow)
-        publication.setTraceparent(attempt.job.traceparent)
+    private func publication(_ receipt: PullReceipt) -> Publication {
+        var publication = receipt.publication(slow: slow)
+        if case .written(let attempt, _, _, _) = receipt { publication.setTraceparent(attempt.job.traceparent) }
         return publication
     }
 
@@ -181,20 +175,19 @@ final class PullOutcomes: Sendable {
         }
     }
 
-    /// - Returns: for each job, whether the broker has confirmed all its messages.
-    private func publish(messages: [[AMQPMessage]]) async -> [Bool] {
-        let all = Array(messages.joined())
+    /// Publishes once. A Swift worker keeps trying, but here a request waits, so the leader publishes what is not confirmed.
+    ///
+    /// - Returns: for each publication, whether the broker has confirmed all its messages.
+    private func confirm(_ publications: [Publication]) async -> [Bool] {
+        let all = publications.messages
         guard !all.isEmpty, publisher.isOpen, bypassedUntil.withLock({ $0 <= .now }) else {
-            return messages.map(\.isEmpty)
+            return publications.map(\.isDone)
         }
         let answer = try? await runDespiteCancellation(within: Self.confirmWait) {
             defer { if Task.isCancelled { self.bypassedUntil.withLock { $0 = .now + Self.bypassTime } } }
             return await self.publisher.publish(all)
         }
-        guard var outcomes = answer?[...] else { return messages.map(\.isEmpty) }
-        return messages.map { own in
-            defer { outcomes.removeFirst(own.count) }
-            return outcomes.prefix(own.count).allSatisfy { $0 == .confirmed }
-        }
+        guard let answer else { return publications.map(\.isDone) }
+        return publications.divide(answer).map { outcomes in outcomes.allSatisfy { $0 == .confirmed } }
     }
 }

@@ -79,15 +79,34 @@ package struct Publication: Sendable {
 }
 
 extension [Publication] {
+    /// All messages, in the order in which they are published.
+    package var messages: [AMQPMessage] {
+        var messages: [AMQPMessage] = []
+        messages.reserveCapacity(count)
+        for publication in self {
+            messages += publication.required
+            messages += publication.bestEffort
+        }
+        return messages
+    }
+
+    /// Divides the outcomes of ``messages`` among the publications.
+    package func divide(_ outcomes: [AMQPPublishOutcome]) -> [ArraySlice<AMQPPublishOutcome>] {
+        var rest = outcomes[...]
+        return map { publication in
+            let own = rest.prefix(publication.required.count + publication.bestEffort.count)
+            rest.removeFirst(own.count)
+            return own
+        }
+    }
+
     /// The results and replies that the broker has refused.
     ///
     /// - Parameter outcomes: one for each message, in order.
     package func refusedResults(_ outcomes: [AMQPPublishOutcome], isOpen: Bool) -> [UnpublishedResult] {
-        var rest = outcomes[...]
-        return flatMap { publication -> [UnpublishedResult] in
-            defer { rest.removeFirst(publication.required.count + publication.bestEffort.count) }
+        zip(self, divide(outcomes)).flatMap { publication, own -> [UnpublishedResult] in
             guard let job = publication.job else { return [] }
-            return zip(publication.required, rest).filter { $1.isRefusal(isOpen: isOpen) }.map { message, _ in
+            return zip(publication.required, own).filter { $1.isRefusal(isOpen: isOpen) }.map { message, _ in
                 UnpublishedResult(job, replyTo: message.replyQueue, correlationID: message.properties.correlationID)
             }
         }
@@ -158,20 +177,16 @@ package struct Publishing: Sendable {
         at now: ContinuousClock.Instant, using random: inout some RandomNumberGenerator
     ) -> (done: [Publication], flawed: [AMQPDeliveryTag]) {
         if lane == .main { main.done(at: now) } else { slow.done(at: now) }
-        var position = 0
         if !blocked.isEmpty || !outcomes.allSatisfy({ $0 == .confirmed }) {
-            for message in batch.lazy.flatMap({ $0.required + $0.bestEffort }) {
-                blocked.note(outcomes[position], of: message, at: now, isOpen: isOpen)
-                position += 1
+            for (message, outcome) in zip(batch.messages, outcomes) {
+                blocked.note(outcome, of: message, at: now, isOpen: isOpen)
             }
-            position = 0
         }
         var (done, flawed): ([Publication], [AMQPDeliveryTag]) = ([], [])
-        for var publication in batch {
-            let end = position + publication.required.count + publication.bestEffort.count
+        for (sent, own) in zip(batch, batch.divide(outcomes)) {
+            var publication = sent
             let hadOnlyEvents = publication.hasOnlyEvents
-            let refused = publication.apply(outcomes[position..<end], isOpen: isOpen, areKept: areKept)
-            position = end
+            let refused = publication.apply(own, isOpen: isOpen, areKept: areKept)
             if hadOnlyEvents { continue }
             for event in refused where refusedEvents.count < Self.eventsMax {
                 refusedEvents.add(event, until: now + Self.eventPause)

@@ -26,28 +26,15 @@ package struct RejectedDelivery: Sendable {
 package final class SettledRun: Sendable {
     package let run: Run
     package let ended: ContinuousClock.Instant
-    package let settlement: Settlement
-    /// See `Completion.ifStepsFinished`.
-    let ifStepsFinished: Settlement?
+    package let completion: Completion
+
+    init(run: Run, ended: ContinuousClock.Instant, completion: Completion) {
+        (self.run, self.ended, self.completion) = (run, ended, completion)
+    }
+
+    package var settlement: Settlement { completion.settlement }
     /// The number of the attempt. It is 1 if the attempt has ended a step.
-    let attempt: Int
-
-    init(run: Run, ended: ContinuousClock.Instant, settlement: Settlement, ifStepsFinished: Settlement? = nil) {
-        let steps = run.handler.steps.withLock(\.self)
-        attempt = steps?.stepEndedAt == nil ? run.ownership.attempt : 1
-        self.ifStepsFinished = ifStepsFinished
-        (self.run, self.ended, self.settlement) = (run, ended, settlement)
-    }
-
-    package var completion: Completion {
-        var completion = Completion(
-            identity: run.identity, owner: run.owner, token: run.ownership.token, attempt: attempt,
-            settlement: settlement, ifStepsFinished: ifStepsFinished)
-        completion.requireJobs(
-            enqueuedOn: run.handler.enqueuedOn.withLock(\.self), isRepeatable: run.arrival.run.isRepeatable,
-            isUndoing: run.ownership.undoReason != nil)
-        return completion
-    }
+    var attempt: Int { completion.attempt }
 }
 
 /// What to do after the ledger has processed a settlement.
@@ -69,26 +56,24 @@ extension WorkerCore {
     /// Decides what to record for an outcome: success, a retry, a discarded job.
     mutating func settle(_ run: Run, _ outcome: Outcome) {
         guard let entry = running.beginSettling(run) else { return }
-        let arrival = run.arrival
-        let policy = arrival.definition.retry.applied(to: arrival.job, ageMax: settings.retryAgeMax)
-        let timeout = arrival.definition.timeout
+        let definition = run.arrival.definition
         let steps = run.handler.steps.withLock(\.self)
         var (attempt, age) = (run.ownership.attempt, run.ownership.age)
         if let stepEndedAt = steps?.stepEndedAt { (attempt, age) = (1, max(.zero, now - stepEndedAt)) }
-        func decide(isFinished: Bool) -> Settlement {
-            Settlement(
-                steps?.end(
-                    outcome, after: entry.interruption, timeout: timeout, isFinished: isFinished,
-                    undoReason: run.ownership.undoReason)
-                    ?? outcome.after(entry.interruption, timeout: timeout),
-                attempt: attempt, attemptsMax: run.ownership.attemptsMax, age: age,
-                policy: policy, using: &random)
+        let completion = run.decide(
+            number: attempt, age: age, retry: definition.retry, ageMax: settings.retryAgeMax,
+            mayHaveOpenStep: steps != nil,
+            using: &random
+        ) { isFinished in
+            steps?.end(
+                outcome, after: entry.interruption, timeout: definition.timeout, isFinished: isFinished,
+                undoReason: run.ownership.undoReason)
+                ?? outcome.after(entry.interruption, timeout: definition.timeout)
         }
-        let settlement = decide(isFinished: false)
-        let otherwise = steps != nil && settlement.state == .indeterminate ? decide(isFinished: true) : nil
-        settledRuns.add(SettledRun(run: run, ended: now, settlement: settlement, ifStepsFinished: otherwise))
+        settledRuns.add(SettledRun(run: run, ended: now, completion: completion))
         // This epoch has ended or is about to. Another worker can run the job as soon as it gets the message.
-        if case .handBack = settlement, run.owner != lease.owner, let tag = running.takeTag(of: run.identity) {
+        if case .handBack = completion.settlement, run.owner != lease.owner, let tag = running.takeTag(of: run.identity)
+        {
             actions.append(.requeue([tag]))
         }
     }
@@ -130,7 +115,8 @@ extension WorkerCore {
             refusals.add(RejectedDelivery(delivery, Rejection(.malformed, why), tag: tag))
         } else {
             let failure = JobFailure(.permanent, code: "output.unstorable", message: reason)
-            settledRuns.add(SettledRun(run: run, ended: settled.ended, settlement: .discard(failure)))
+            let completion = run.completion(.discard(failure), number: settled.attempt)
+            settledRuns.add(SettledRun(run: run, ended: settled.ended, completion: completion))
         }
     }
 }

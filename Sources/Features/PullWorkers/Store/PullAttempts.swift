@@ -1,11 +1,14 @@
 import FleetModel
 import FleetStore
+import FleetWorker
 import PostgresClient
 
 /// An attempt that a pull worker runs.
-package struct PulledAttempt: Sendable {
+package struct PulledAttempt: EndingAttempt, Sendable {
+    package let identity: JobIdentity
     /// Without its payload.
     package let job: Job
+    package let owner: WorkerEpoch
     /// Its ``Ownership/age`` counts until now.
     package let ownership: Ownership
     /// The name of its worker.
@@ -14,7 +17,9 @@ package struct PulledAttempt: Sendable {
     package let duration: Duration
     /// Why somebody cancelled the job; nil if nobody did.
     package let cancelReason: String?
-    let isRepeatable: Bool
+    package let isRepeatable: Bool
+    /// The worker sends it with the outcome.
+    package let enqueuedOn: String?
     /// It must not be repeated, and the database may have lost its completion.
     let mayHaveRun: Bool
     let delivery: BacklogDelivery?
@@ -25,10 +30,13 @@ package struct PulledAttempt: Sendable {
     let isWaiting: Bool?
 
     /// Nil if the claim does not own its job.
-    fileprivate init?(_ row: SQL.PullAttemptsRow, _ claim: ClaimID, worker: String) throws {
+    fileprivate init?(
+        _ row: SQL.PullAttemptsRow, _ claim: ClaimID, of owner: WorkerEpoch, worker: String, enqueuedOn: String? = nil
+    ) throws {
         guard row.isOwned, let type = row.type, let attempt = row.attempt, let attemptsMax = row.attemptsMax,
             let isRepeatable = row.repeatable
         else { return nil }
+        (identity, self.owner, self.enqueuedOn) = (claim.identity, owner, enqueuedOn)
         job = try Job(
             type: JobType(validating: type), key: claim.identity.key, payload: [], replyTo: row.replyTo,
             correlationID: row.correlationID, subject: row.subject, traceparent: row.traceparent,
@@ -43,8 +51,8 @@ package struct PulledAttempt: Sendable {
         delivery = row.delivery(of: claim)
     }
 
-    /// Decides as a Swift worker does. A job that succeeded although it was cancelled has succeeded.
-    fileprivate func completion(_ outcome: Outcome, by owner: WorkerEpoch, retryAgeMax: Duration) -> Completion {
+    /// Decides what to record. A job that succeeded although it was cancelled has succeeded.
+    fileprivate func completion(_ outcome: Outcome, retryAgeMax: Duration) -> Completion {
         var (outcome, interruption) = (outcome, cancelReason.map(Interruption.cancelled))
         if mayHaveRun, case .handedBack = outcome {
             let why =
@@ -55,18 +63,15 @@ package struct PulledAttempt: Sendable {
         // After a failure or a release, a step beside the wait may have no result. The wait may depend on that step.
         let mustWait = if case .succeeded = outcome { isWaiting == true } else { false }
         var random = SystemRandomNumberGenerator()
-        func decide(unfinished: StepError?) -> Settlement {
-            Settlement(
-                outcome.after(
-                    interruption, timeout: .zero, suspension: mustWait ? .suspended : nil, unfinished: unfinished,
-                    undoReason: ownership.undoReason),
-                attempt: ownership.attempt, attemptsMax: ownership.attemptsMax, age: ownership.age,
-                policy: RetryPolicy().applied(to: job, ageMax: retryAgeMax), using: &random)
+        let unfinished = startedStep.map { StepError.indeterminate(step: $0, reason: reason) }
+        var completion = decide(
+            number: ownership.attempt, age: ownership.age, retry: RetryPolicy(), ageMax: retryAgeMax,
+            mayHaveOpenStep: unfinished != nil, using: &random
+        ) { areStepsFinished in
+            outcome.after(
+                interruption, timeout: .zero, suspension: mustWait ? .suspended : nil,
+                unfinished: areStepsFinished ? nil : unfinished, undoReason: ownership.undoReason)
         }
-        var completion = Completion(
-            identity: job.identity, owner: owner, token: ownership.token, attempt: ownership.attempt,
-            settlement: decide(unfinished: startedStep.map { .indeterminate(step: $0, reason: reason) }),
-            ifStepsFinished: startedStep == nil ? nil : decide(unfinished: nil))
         completion.workerName = worker
         return completion
     }
@@ -107,6 +112,17 @@ package enum PullReceipt: Sendable {
     case repeated(JobState, BacklogDelivery?)
     /// The claim does not own the job. Nothing has changed.
     case stale
+
+    /// Has no messages unless this call has written the outcome.
+    func publication(slow: Duration) -> Publication {
+        guard case .written(let attempt, let settlement, let finishedAt, let waiters) = self else {
+            return Publication()
+        }
+        let ownership = attempt.ownership
+        return attempt.publication(
+            of: settlement, number: ownership.attempt, took: ownership.age, finishedAt: finishedAt?.iso8601,
+            attemptsUsed: ownership.attempt, waiters, worker: attempt.worker, slow: slow)
+    }
 
     /// The job's state after the outcome; nil if the claim is stale.
     package var state: JobState? {
@@ -179,7 +195,7 @@ extension FleetStore {
         for row in written { progress[JobIdentity(subsystem: row.subsystem, key: row.key)] = row.progress }
         return try zip(claims, rows).map { claim, row in
             guard let progress = progress[claim.identity] else { return nil }
-            return try PulledAttempt(row, claim, worker: worker.name).map { ($0, progress) }
+            return try PulledAttempt(row, claim, of: owner, worker: worker.name).map { ($0, progress) }
         }
     }
 
@@ -220,19 +236,18 @@ extension FleetStore {
             guard let name = actor.name,
                 report.outcomes.allSatisfy({ seen.insert($0.claim.identity).inserted })
             else { continue }
-            if actor.isLive, let refusal = try Self.refusal(of: report, own) {
+            if actor.isLive, let refusal = Self.refusal(of: report, own) {
                 if isShared { continue }
                 throw refusal
             }
             receipts[index] = try zip(report.outcomes, own).enumerated().map { number, pair in
                 let (outcome, row) = pair
-                if actor.isLive, let attempt = try PulledAttempt(row, outcome.claim, worker: name) {
-                    var completion = attempt.completion(
-                        outcome.outcome, by: report.caller.owner, retryAgeMax: retryAgeMax)
-                    completion.requireJobs(
-                        enqueuedOn: outcome.enqueuedOn, isRepeatable: attempt.isRepeatable,
-                        isUndoing: attempt.ownership.undoReason != nil)
-                    owned.append((index, number, attempt, completion))
+                if actor.isLive,
+                    let attempt = try PulledAttempt(
+                        row, outcome.claim, of: report.caller.owner, worker: name, enqueuedOn: outcome.enqueuedOn)
+                {
+                    owned.append(
+                        (index, number, attempt, attempt.completion(outcome.outcome, retryAgeMax: retryAgeMax)))
                 }
                 guard let name = row.endedAs else { return .stale }
                 guard let state = JobState(rawValue: name) else { throw UnknownState(name: name) }
@@ -257,12 +272,9 @@ extension FleetStore {
     }
 
     /// - Parameter rows: one for each of its outcomes.
-    private static func refusal(of report: PullReport, _ rows: ArraySlice<SQL.PullAttemptsRow>) throws -> PullRefusal? {
+    private static func refusal(of report: PullReport, _ rows: ArraySlice<SQL.PullAttemptsRow>) -> PullRefusal? {
         guard report.verb == .suspend else { return nil }
-        for (outcome, row) in zip(report.outcomes, rows) {
-            guard let attempt = try PulledAttempt(row, outcome.claim, worker: ""), attempt.isWaiting == nil else {
-                continue
-            }
+        for (outcome, row) in zip(report.outcomes, rows) where row.isOwned && row.isWaiting == nil {
             return PullRefusal(
                 .invalid,
                 "\(outcome.claim.identity) has nothing to wait for, so nothing was written; suspend a job only after a step has "
@@ -330,13 +342,14 @@ extension FleetStore {
             let (name, rows) = try await transaction.execute(
                 unchanged.after(Self.locking([claim.id], of: claim.owner))
                     .and(Self.attempts([(claim.id, claim.owner, .fail)])))
-            guard let name, let row = rows.first, let attempt = try PulledAttempt(row, claim.id, worker: name)
+            guard let name, let row = rows.first,
+                let attempt = try PulledAttempt(row, claim.id, of: claim.owner, worker: name)
             else { return .stale }
             let failure =
                 attempt.isRepeatable ? failure : JobFailure(.unsafe, code: failure.code, message: failure.message)
             // The number of attempts ends these retries, however old the job is.
             let completion = attempt.completion(
-                .failed(failure), by: claim.owner, retryAgeMax: attempt.ownership.age + RetryPolicy.ageDefault)
+                .failed(failure), retryAgeMax: attempt.ownership.age + RetryPolicy.ageDefault)
             try await transaction.execute(Self.completing([completion], worker: name).before(SQL.pullPatientCommit()))
             return .written(attempt, completion.settlement, finishedAt: nil, waiters: [])
         }
