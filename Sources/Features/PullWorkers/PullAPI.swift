@@ -292,7 +292,7 @@ final class PullAPI: WebPart {
         for range in LogWrite.statements(for: writes) {
             do {
                 try unfinished.requireRoom(for: call.caller, toCancel: true)
-                try await store.write(writes[range], by: caller.owner, after: caller.check().map { _ in })
+                try await store.write(writes[range], by: caller.owner, after: caller.check())
                 for write in writes[range] {
                     let bytes = write.lines.reduce(0) { $0 + $1.text.utf8.count }
                     unfinished.add(written: bytes, to: write.claim.identity, for: call.caller)

@@ -218,7 +218,9 @@ extension FleetStore {
     private func complete(_ reports: [PullReport], _ retryAgeMax: Duration, isShared: Bool) async throws
         -> [[PullReceipt]?]
     {
-        let claims = reports.flatMap { report in report.outcomes.map { ($0.claim, report.caller.owner, report.verb) } }
+        let claims = reports.flatMap { report in
+            report.outcomes.map { (claim: $0.claim, owner: report.caller.owner, verb: report.verb) }
+        }
         let callers = reports.map(\.caller)
         let (actors, attempts) = try await pool.execute(
             SQL.pullActors(
