@@ -2,7 +2,7 @@ import Foundation
 import TestSupport
 import Testing
 
-/// The map in docs/development.md. The build refuses an import that Package.swift does not declare, so these tests read the imports.
+/// The layers in docs/architecture.md. The build refuses an import that Package.swift does not declare, so these tests read the imports.
 @Suite("Layers")
 struct LayerTests {
     private struct Target {
@@ -31,9 +31,9 @@ struct LayerTests {
             .compactMap { $0.firstMatch(of: statement).map { String($0.1) } }
     }
 
-    @Test("A target imports only its own group and the groups above it in the map")
+    @Test("A target imports only its own group and the groups above it in the table")
     func groups() throws {
-        let page = try String(contentsOfFile: "\(packageRoot)/docs/development.md", encoding: .utf8)
+        let page = try String(contentsOfFile: "\(packageRoot)/docs/architecture.md", encoding: .utf8)
         let table = try #require(page.components(separatedBy: "\n\n").first { $0.hasPrefix("| group |") })
         let order = table.matches(of: #/\n\| `(\w+)` \|/#).map { String($0.1) }
         #expect(Set(order) == Set(targets.values.map(\.group)))
