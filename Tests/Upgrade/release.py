@@ -14,11 +14,14 @@ from typing import Any
 import psycopg
 from psycopg import pq
 from rig import ROOT, private_servers
+from statements import has_statements, read_statements
 
 from scenario import Scenario
 
 FOLDER = Path(__file__).parent / "releases"
 TRIAL = os.environ["GAIA_TEST_BINARY"] + "-trial"
+# The server of the tests can lack this extension.
+NEED_PGVECTOR = {"searchPgvector"}
 
 
 def pg_dump(url: str, *options: str) -> str:
@@ -34,20 +37,14 @@ def psql(url: str, script: str) -> None:
 
 
 def statements() -> list[str]:
-    """The named statements that the program sends to the database."""
-    texts = [file.read_text() for file in sorted(ROOT.glob("Sources/**/*.sql"))]
-    return [statement for text in texts for statement in re.split(r"(?m)^(?=-- name:)", text)[1:]]
+    """The named statements as the program sends them, each after a line with its name. A script cannot be prepared."""
+    files = filter(has_statements, sorted(ROOT.glob("Sources/**/*.sql")))
+    named = [statement for file in files for statement in read_statements(file) if statement.kind != "script"]
+    return [f"-- name: {statement.name}\n{statement.text}" for statement in named]
 
 
-def calls(url: str) -> list[str]:
-    """The statements that `FleetStore.call` makes."""
-    code = "".join(file.read_text() for file in ROOT.glob("Sources/**/*.swift"))
-    names = re.findall(r'\bcall\(\s*"gaia\.(\w+)"', code)
-    with psycopg.connect(url) as connection:
-        query = "select proname, pronargs from pg_proc where pronamespace = 'gaia'::regnamespace and proname = any (%s)"
-        functions = sorted(connection.execute(query, [names]).fetchall())
-    parameters = {name: ", ".join(f"${n + 1}" for n in range(count)) for name, count in functions}
-    return [f"-- name: {name}\nselect * from gaia.{name}({text});" for name, text in parameters.items()]
+def name_of(statement: str) -> str:
+    return statement.split()[2]
 
 
 def columns(url: str, statements: list[str]) -> dict[str, list[str]]:
@@ -59,6 +56,16 @@ def columns(url: str, statements: list[str]) -> dict[str, list[str]]:
             if connection.pgconn.prepare(b"", statement.encode()).status == pq.ExecStatus.COMMAND_OK:
                 row = connection.pgconn.describe_prepared(b"")
                 found[statement] = [f"{(row.fname(n) or b'').decode()} {types[row.ftype(n)]}" for n in range(row.nfields)]
+    return found
+
+
+def current_columns(url: str) -> dict[str, list[str]]:
+    """The columns of this build's statements. A statement that is left out would never be checked, so none may be refused."""
+    texts = statements()
+    found = columns(url, texts)
+    refused = {name_of(text) for text in texts if text not in found} - NEED_PGVECTOR
+    assert not refused, f"the database refuses these statements: {sorted(refused)}"
+    assert found, "there is no statement under Sources"
     return found
 
 
@@ -83,7 +90,7 @@ def make_dump(folder: Path) -> None:
             outcome = scenario.finish()
         finally:
             scenario.processes.kill()
-        known = columns(servers.database_url, statements() + calls(servers.database_url))
+        known = current_columns(servers.database_url)
     facts = {"dumped_at": now, "token": scenario.token, "outcome": outcome, "statements": known}
     FOLDER.mkdir(exist_ok=True)
     for suffix, text in (("sql", dump), ("json", json.dumps(facts, indent=1))):

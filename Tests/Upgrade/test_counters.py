@@ -32,7 +32,8 @@ DEFAULTS = """
 
 def test_no_statement_draws_a_number_past_the_floor() -> None:
     files = [file for file in ROOT.glob("Sources/**/*") if file.suffix in (".sql", ".swift")]
-    assert [file.name for file in files if "nextval(" in file.read_text()] == ["timeline.functions.sql"]
+    # In quotes, it is not a call: counters.functions.sql searches the defaults of columns for it.
+    assert [file.name for file in files if "nextval(" in file.read_text().replace("'nextval('", "")] == ["timeline.functions.sql"]
 
 
 def test_every_counter_goes_on_in_a_copy_without_sequences() -> None:

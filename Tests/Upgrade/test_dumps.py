@@ -9,7 +9,7 @@ import psycopg
 import pytest
 from rig import PATIENCE, free_port, private_database, private_servers, private_urls
 
-from release import TRIAL, Release, calls, columns, pg_dump, psql, statements
+from release import TRIAL, Release, columns, current_columns, name_of, pg_dump, psql
 from scenario import Scenario
 
 THIS = os.environ["GAIA_TEST_BINARY"]
@@ -52,8 +52,9 @@ def test_a_migrated_database_equals_a_new_one(version: str, program: str) -> Non
 
 def broken(before: dict[str, list[str]], url: str) -> list[str]:
     """The names of the statements that the database now refuses, or whose columns have moved."""
+    assert before, "there is no statement to check"
     after = columns(url, list(before))
-    return [sql.split()[2] for sql, old in before.items() if sql not in after or after[sql][: len(old)] != old]
+    return [name_of(sql) for sql, old in before.items() if sql not in after or after[sql][: len(old)] != old]
 
 
 @each_release
@@ -76,7 +77,7 @@ def test_each_table_can_get_a_column() -> None:
     """It fails if a view or a function lists all columns of a table, where a row of that table is expected."""
     with private_database() as url, psycopg.connect(url, autocommit=True) as connection:
         migrate(THIS, url)
-        before = columns(url, statements() + calls(url))
+        before = current_columns(url)
         changes = """
             select format('alter table %s add column later text', oid::regclass) from pg_class
             where relkind in ('r', 'p') and not relispartition
