@@ -202,8 +202,21 @@ package enum AMQPLinkEvent: Sendable {
     case unblocked
     /// The publishing channel was reopened, because the broker had refused messages for a while.
     case channelRenewed
-    /// These exchanges and queues had vanished, and are empty and unbound now. An example is `the queue gaia.dead`.
-    case declaredAgain([String])
+    /// These exchanges and queues had vanished, and are empty and unbound now.
+    case declaredAgain([AMQPResource])
+}
+
+/// An exchange or a queue, by its name.
+package enum AMQPResource: Sendable, Hashable, CustomStringConvertible {
+    case exchange(String)
+    case queue(String)
+
+    package var description: String {
+        switch self {
+        case .exchange(let name): "the exchange \(name)"
+        case .queue(let name): "the queue \(name)"
+        }
+    }
 }
 
 /// A queue to consume from.

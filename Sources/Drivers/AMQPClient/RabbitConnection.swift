@@ -213,6 +213,7 @@ struct RabbitConnection: ~Copyable {
                 .credentialsRefused,
                 "\(endpoint) refused user \(configuration.user). Check the password, and that the user may log in from here."
             )
+        // RabbitMQ has one code for several causes. Only its text tells them apart.
         case ReplyCode.notAllowed where reason.contains("not found"):
             return AMQPError(
                 .virtualHostNotFound, "\(endpoint) has no virtual host \(virtualHost). Create it or correct the name.")

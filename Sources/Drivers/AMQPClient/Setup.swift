@@ -43,11 +43,12 @@ struct RequiredTopology {
     /// Makes sure that the topology exists. Uses its own channel, since a refusal closes the channel. Declares everything; if the
     /// user may not, it checks exchanges and queues. Bindings cannot be checked.
     ///
-    /// - Parameter onDeclaredAgain: gets the name of each part that had existed and has vanished since.
+    /// - Parameter onDeclaredAgain: gets each exchange or queue that had existed and has vanished since.
     /// - Returns: parts that are missing, and parts that exist with other properties and are used as they are. Problems that the
     ///   last call returned are left out. They are not thrown, because one bad queue must not stop the others.
     /// - Throws: if nothing exists. The kind is `topologyMissing` if the user may not declare it.
-    mutating func provide(_ link: Link, channel: UInt16, onDeclaredAgain: (String) -> Void = { _ in }) throws(AMQPError)
+    mutating func provide(_ link: Link, channel: UInt16, onDeclaredAgain: (AMQPResource) -> Void = { _ in })
+        throws(AMQPError)
         -> [AMQPError]
     {
         var (flaws, missing): ([AMQPError], Int) = ([], 0)
@@ -56,7 +57,7 @@ struct RequiredTopology {
             do throws(AMQPError) {
                 let hasVanished = mayDeclare && existed ? try link.lacks(part, channel: channel) : false
                 if mayDeclare { try link.call(part.declaration, onOpen: channel) }
-                if hasVanished { onDeclaredAgain(part.name) }
+                if hasVanished, let resource = part.resource { onDeclaredAgain(resource) }
             } catch {
                 guard case .channelClosed(let code, _) = error.kind else { throw error }
                 switch code {
@@ -88,10 +89,10 @@ struct RequiredTopology {
 
     /// The same for a consumer or a publisher, which logs what it finds.
     mutating func provide(_ link: Link, channel: UInt16, _ context: LinkContext) throws(AMQPError) {
-        var vanished: [String] = []
+        var vanished: [AMQPResource] = []
         // Also after an error, because the next call would find these parts in their place.
         defer {
-            for name in vanished { context.logger.warning("\(name) had vanished, and was declared again") }
+            for resource in vanished { context.logger.warning("\(resource) had vanished, and was declared again") }
             if !vanished.isEmpty { context.onEvent?(.declaredAgain(vanished)) }
         }
         let flaws = try provide(link, channel: channel) { vanished.append($0) }
@@ -108,6 +109,8 @@ extension AMQPTopology {
         var passiveDeclaration: Call?
         /// Whether it should outlast every connection.
         var isDurable = false
+        /// Nil for a binding.
+        var resource: AMQPResource?
     }
 
     /// In dependency order.
@@ -117,14 +120,15 @@ extension AMQPTopology {
             parts.append(
                 Part(
                     name: "the exchange \(exchange.name)", declaration: try .declare(exchange),
-                    passiveDeclaration: try .declare(exchange, passive: true), isDurable: true))
+                    passiveDeclaration: try .declare(exchange, passive: true), isDurable: true,
+                    resource: .exchange(exchange.name)))
         }
         for queue in queues {
             parts.append(
                 Part(
                     name: "the queue \(queue.name)", declaration: try .declare(queue),
                     passiveDeclaration: try .declare(queue, passive: true),
-                    isDurable: queue.durable && !queue.exclusive && !queue.autoDelete))
+                    isDurable: queue.durable && !queue.exclusive && !queue.autoDelete, resource: .queue(queue.name)))
         }
         for binding in bindings {
             parts.append(Part(name: "the binding of \(binding.exchange)", declaration: try .bind(binding)))
@@ -137,6 +141,7 @@ extension AMQPError {
     /// The error with advice, for errors during declaring or subscribing. A retry does not help against these refusals.
     var duringSetup: AMQPError {
         switch kind {
+        // RabbitMQ has the same code for a missing permission. Only its text tells them apart.
         case .channelClosed(code: ReplyCode.accessRefused, let reason) where reason.contains("exclusive"):
             AMQPError(.accessRefused, message + " Stop the other consumer, which uses the queue exclusively.")
         case .channelClosed(code: ReplyCode.accessRefused, _):
@@ -153,6 +158,7 @@ extension AMQPError {
     /// For the error of a declaration: whether the broker cannot create such a queue. Brokers use several reply codes for that.
     package var refusesQueueType: Bool {
         switch kind {
+        // RabbitMQ has the same code for a queue that exists with other arguments. Only its text tells them apart.
         case .channelClosed(code: ReplyCode.preconditionFailed, let reason): !reason.contains("inequivalent arg")
         case .closedByBroker(let code): code >= ReplyCode.commandInvalid
         default: false

@@ -214,6 +214,7 @@ final class ConnectAttempt: Sendable {
     }
 
     /// Splits libpq's message into SQLSTATE and text: `…FATAL:  28P01: password authentication failed…`.
+    /// For a failed connection, libpq has only this text. A pooler also uses one SQLSTATE for all its refusals.
     private func refusal(_ raw: OpaquePointer) -> PostgresError {
         let lines = ResultFields.trimmed(String(cString: PQerrorMessage(raw))).split(separator: "\n")
         let text = lines.filter { !$0.hasPrefix("LOCATION:") }.map { $0.drop(while: \.isWhitespace) }

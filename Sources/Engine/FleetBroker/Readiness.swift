@@ -7,6 +7,15 @@ package struct BrokerNotReady: Error, Sendable, CustomStringConvertible {
     package let description: String
 }
 
+extension BrokerPart {
+    package init(_ resource: AMQPResource) {
+        switch resource {
+        case .exchange(let name): self.init(kind: .exchange, name: name)
+        case .queue(let name): self.init(kind: .queue, name: name)
+        }
+    }
+}
+
 extension FleetBroker {
     /// Declares a topology. If the user has no permission to declare, checks that the topology exists. Logs parts that are
     /// missing or have different properties.
@@ -39,13 +48,13 @@ extension FleetBroker {
     ///     missing. Otherwise nobody would learn that the subscribers have lost their bindings.
     package static func awaitReady(
         _ configuration: AMQPConfiguration, _ topology: AMQPTopology, limit: Duration, logger: Logger,
-        noteVanished: (([String]) async throws -> Void)? = nil
+        noteVanished: (([BrokerPart]) async throws -> Void)? = nil
     ) async throws {
         func provideAll() async throws {
             var topology = topology
             let vanished = try await AMQPSession.withConnection(configuration) { try await vanishedExchanges($0) }
             if let noteVanished, !vanished.isEmpty {
-                try await noteVanished(vanished.map { "the exchange \($0)" })
+                try await noteVanished(vanished.map { BrokerPart(kind: .exchange, name: $0) })
             } else {
                 topology.exchanges.removeAll { vanished.contains($0.name) }
             }

@@ -8,6 +8,7 @@ package enum RequiredRole {
     package static func text(for error: AMQPError) -> String? {
         let isSetup = error.kind == .accessRefused
         if case .channelClosed(code: 403, _) = error.kind {} else if !isSetup { return nil }
+        // RabbitMQ names the queue or exchange only in its text.
         // Example: 403 ACCESS_REFUSED - read access to queue 'gaia.dead' in vhost 'gaia' refused for user 'gaia-monitor'.
         // The kind of access is included since RabbitMQ 3.11.
         guard let match = error.message.firstMatch(of: /access to (queue|exchange) '([^']*)'/) else { return nil }
@@ -23,6 +24,7 @@ package enum RequiredRole {
 
     /// Nil if the error is not about a missing permission.
     package static func text(for error: PostgresError) -> String? {
+        // PostgreSQL has the code 42501 for every missing right. Only its text says which one it is.
         switch error.sqlState {
         // The transaction is read-only: the role is gaia_monitor, or the server is a standby.
         case "25006":

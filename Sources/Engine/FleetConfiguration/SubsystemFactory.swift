@@ -147,7 +147,7 @@ extension SubsystemFactory {
 }
 
 /// Lets both the worker and the code that has created a subsystem close it.
-private final class ClosedOnce: Subsystem, RootOwner {
+private final class ClosedOnce: NoticeSource, RootOwner {
     private let subsystem: any Subsystem
     private let isClosed = Atomic(false)
 
@@ -155,7 +155,7 @@ private final class ClosedOnce: Subsystem, RootOwner {
 
     var definitions: [JobDefinition] { subsystem.definitions }
     var slotLimit: Int? { subsystem.slotLimit }
-    var notices: [String] { subsystem.notices }
+    var typedNotices: [SubsystemNotice] { subsystem.reportedNotices }
     var resourceSummary: String? { subsystem.resourceSummary }
     var workerRoots: (any WorkerRoots)? { (subsystem as? any RootOwner)?.workerRoots }
     func run() async { await subsystem.run() }

@@ -27,11 +27,11 @@ struct HeldUpJobs: Sendable {
         entries[job.subsystem] = entry
     }
 
-    func notice(of subsystem: String, at now: ContinuousClock.Instant) -> String? {
+    func notice(of subsystem: String, at now: ContinuousClock.Instant) -> SubsystemNotice? {
         guard let entry = entries[subsystem], entry.last - entry.first >= Self.patience,
             now - entry.last < Self.patience
         else { return nil }
-        guard let error = entry.error else { return "\(SubsystemNotice.lockedJob) \(entry.key)" }
-        return "\(SubsystemNotice.refusedJob) \(entry.key): \(error.prefix(200))"
+        guard let error = entry.error else { return SubsystemNotice.lockedJob(key: entry.key) }
+        return SubsystemNotice.refusedJob(key: entry.key, error: String(error.prefix(200)))
     }
 }

@@ -1,3 +1,5 @@
+import AMQPClient
+import FleetBroker
 import FleetCoordination
 import FleetModel
 import FleetStore
@@ -102,7 +104,7 @@ final class BrokerHints: Sendable {
     /// Subsystems whose messages may be lost, and the last marker of each subsystem.
     private let state = Mutex<(doubts: Set<String>, markers: [String: QueueMarker])>(([], [:]))
     private let lastDoubt = Mutex<ContinuousClock.Instant?>(nil)
-    private let vanished = Mutex<Set<String>>([])
+    private let vanished = Mutex<Set<BrokerPart>>([])
     let wakeUp = AsyncSignal()
 
     /// When a subscription or the connection last broke. That returns messages to their queue, if it still exists.
@@ -115,7 +117,10 @@ final class BrokerHints: Sendable {
     }
 
     /// The worker has declared these exchanges and queues again.
-    func note(vanished parts: [String]) { vanished.withLock { $0.formUnion(parts) } }
+    func note(vanished resources: [AMQPResource]) {
+        let parts = resources.map { BrokerPart($0) }
+        vanished.withLock { $0.formUnion(parts) }
+    }
 
     func add(_ marker: QueueMarker) { state.withLock { $0.markers[marker.subsystem] = marker } }
 

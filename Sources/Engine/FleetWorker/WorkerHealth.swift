@@ -67,10 +67,9 @@ extension Worker {
             health.facts["busy"] = .number(Double(load.busy))
             health.facts["waiting"] = .number(Double(load.waiting))
             // Free arguments are the operator's choice, and say nothing about the worker's health.
-            for notice in load.notices where !notice.hasPrefix(SubsystemNotice.freeArguments) {
-                let isStopped = [SubsystemNotice.noQueue, SubsystemNotice.stuckDecoding].contains(
-                    where: notice.hasPrefix)
-                health.worsen(isStopped ? .fail : .warn, notice)
+            for notice in load.notices where notice.kind != .freeArguments {
+                let isStopped = notice.kind == .noQueue || notice.kind == .stuckDecoding
+                health.worsen(isStopped ? .fail : .warn, notice.text)
             }
         }
         for problem in roots?.problems(of: subsystem) ?? [] { health.worsen(.warn, problem) }

@@ -95,7 +95,8 @@ extension Worker {
         return WorkerTasks(
             subsystems: load.subsystems.reduce(into: [:]) {
                 $0[$1.name] = WorkerTasks.Subsystem(
-                    slots: $1.slots, busy: $1.busy, waiting: $1.waiting, paused: isPaused($1.name), notices: $1.notices,
+                    slots: $1.slots, busy: $1.busy, waiting: $1.waiting, paused: isPaused($1.name),
+                    notices: $1.notices.map(\.text),
                     holdings: $1.holdings)
             },
             queued: .init(

@@ -123,7 +123,7 @@ extension Worker {
                 let holdings = resources.compactMap { $0.resourceSummary }
                 return WorkerLoad.Subsystem(
                     name: name, busy: load.busy, slots: slots[name] ?? 0, waiting: load.waiting,
-                    notices: resources.flatMap { $0.notices } + troubles(of: name),
+                    notices: resources.flatMap { $0.reportedNotices } + troubles(of: name),
                     holdings: holdings.isEmpty ? nil : holdings.joined(separator: ", "),
                     counters: jobMetrics.counters(of: name),
                     stalledSeconds: stall.map { Int($0 / .seconds(1)) },
@@ -132,16 +132,17 @@ extension Worker {
     }
 
     /// Why this worker gets no jobs of a subsystem, although it reaches the broker.
-    private func troubles(of subsystem: String) -> [String] {
+    private func troubles(of subsystem: String) -> [SubsystemNotice] {
         let isBrokerUp = publishing.connectedSince.map { .now - $0 >= QueueConsumers.patience } ?? false
         let fault = isBrokerUp ? consumer.fault(of: subsystem) : nil
-        return [
-            fault.map { "\(SubsystemNotice.noQueue) \($0)" },
-            decoding.stuckKey(of: subsystem).map { "\(SubsystemNotice.stuckDecoding) \($0)" },
+        let notices: [SubsystemNotice?] = [
+            fault.map { SubsystemNotice.noQueue(error: $0) },
+            decoding.stuckKey(of: subsystem).map { SubsystemNotice.stuckDecoding(key: $0) },
             heldUpJobs.withLock { $0.notice(of: subsystem, at: .now) },
             // It concerns the whole worker, so one subsystem reports it.
             subsystem == subsystems.first && sharedThreads.areBlocked ? SubsystemNotice.blockedThreads : nil,
-        ].compactMap(\.self)
+        ]
+        return notices.compactMap(\.self)
     }
 
     private var notStopping: [Run] { state.withLock { $0.core?.running.notStopping(at: .now) ?? [] } }

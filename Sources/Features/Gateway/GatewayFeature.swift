@@ -67,7 +67,7 @@ package struct GatewayFeature: Feature {
         if configuration.statsListen == nil { configuration.statsListen = try await HAProxyProcess.freeAddress() }
         configuration.isEmbedded = true
         return try fleet.settings.gatewayServices(configuration, fleet.monitor) { [url = configuration.url] in
-            fleet.banner.partIsReady(adding: [ReadyBanner.export("GATEWAY", "\(url)")])
+            fleet.banner.partIsReady(exporting: [("GATEWAY", "\(url)")])
         }
     }
 }

@@ -16,7 +16,7 @@ import Metrics
 ///
 /// ``MemoryStore`` does the work for these jobs and for `gaia web`. The rules for repeats, replacing, deleting
 /// and batches are SQL functions in Schema/functions.sql.
-struct MemorySubsystem: Subsystem {
+struct MemorySubsystem: NoticeSource {
     let store: MemoryStore
 
     init(_ store: MemoryStore) { self.store = store }
@@ -43,7 +43,7 @@ struct MemorySubsystem: Subsystem {
     /// More jobs would only wait for a connection, while other workers could run them.
     var slotLimit: Int? { 32 }
 
-    var notices: [String] { store.embeddingAPI?.notices ?? [] }
+    var typedNotices: [SubsystemNotice] { store.embeddingAPI?.typedNotices ?? [] }
 
     /// The store only throws when it is cancelled.
     func run() async { try? await store.run() }

@@ -60,7 +60,7 @@ struct SetLesson: ChangingOperation {
 
     var change: Change {
         let verb = cancel == true ? "close and cancel" : closed.map { $0 ? "close" : "open" } ?? "set"
-        return Change("\(verb) lesson", on: name) { $0.scope = "lesson \(name)" }
+        return Change("\(verb) lesson", on: name) { ($0.scope, $0.targetKind) = ("lesson \(name)", .lesson) }
     }
 
     func check(in context: OperationContext) async throws {
@@ -99,4 +99,8 @@ extension OperationContext {
         if let lesson = try await store.lessons(named: [name], counting: counting).first { return lesson }
         throw Problem(.notFound, "there is no lesson '\(name.prefix(200))'; to see all: gaia lesson list")
     }
+}
+
+extension OperatorAction.TargetKind {
+    static let lesson = OperatorAction.TargetKind(rawValue: "lesson")
 }

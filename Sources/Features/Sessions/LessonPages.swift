@@ -33,7 +33,7 @@ struct LessonPages: PageBuilder {
         action(
             "close and cancel lesson", closed: true, cancel: true,
             asking: "Close this lesson, and cancel its tasks that wait or run?")
-        part.hidesTarget = { $1.verb.hasSuffix(" lesson") && Self(context: $0).isHidden }
+        part.hidesTarget = { $1.targetKind == .lesson && Self(context: $0).isHidden }
         return part
     }
 

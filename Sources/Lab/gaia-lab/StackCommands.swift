@@ -167,7 +167,8 @@ struct DevelopCommand: AsyncParsableCommand {
                         + "remove the option, or unset GAIA_AMQP_URL and GAIA_DATABASE_URL")
             }
             let (loaded, exports) = try load(adding: [:], to: given)
-            return try await loaded.runAll(saying: ["Using the servers of amqp.url and database.url."] + exports)
+            return try await loaded.runAll(
+                saying: ["Using the servers of amqp.url and database.url."], exports: exports)
         }
         let isOurs = try !Stack.status(directory: stack.directory).isRunning
         Progress.shared.show("starting RabbitMQ and PostgreSQL in \(stack.directory) …")
@@ -176,7 +177,7 @@ struct DevelopCommand: AsyncParsableCommand {
         try lockUntilExit()
         do {
             let (loaded, exports) = try load(adding: servers.environment, to: given)
-            var introduction = exports
+            var introduction: [PrintableText] = []
             if let url = servers.broker.managementURL {
                 introduction.append(
                     "RabbitMQ's management UI: \(url) (user \(PrivateBroker.user), password \(servers.broker.password))"
@@ -189,7 +190,8 @@ struct DevelopCommand: AsyncParsableCommand {
                 }
                 start.access.port = try Ports(count: 1).numbers[0]
             }
-            try await loaded.runAll(saying: introduction, access: start.access, replacesRoots: true) { token in
+            try await loaded.runAll(saying: introduction, exports: exports, access: start.access, replacesRoots: true) {
+                token in
                 start.access.token = token
                 try save(start)
             }

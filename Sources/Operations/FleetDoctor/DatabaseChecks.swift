@@ -107,7 +107,7 @@ extension Checks {
                     remedy:
                         "create separate roles with configs/postgresql/roles.sql, and set GAIA_DATABASE_URL for each")
             }
-            let wide = Set(entries.flatMap(\.wide)).filter { !hasOneRole || $0 == "is a superuser" }.sorted()
+            let wide = Set(entries.filter { !hasOneRole || $0.isSuperuser }.flatMap(\.wide)).sorted()
             if !wide.isEmpty {
                 add(
                     .databaseRoleWide, place, "This \(part) role \(wide.joined(separator: ", ")).",

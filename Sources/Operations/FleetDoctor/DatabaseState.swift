@@ -54,6 +54,8 @@ struct DatabaseState: Sendable {
         var missing: [String] = []
         /// Whether `synchronous_commit` is off for it.
         var commitsAsynchronously = false
+        /// Then ``wide`` says only that.
+        var isSuperuser = false
     }
 
     var schemaText: String {

@@ -32,6 +32,8 @@ package struct Alarm: Sendable, Equatable {
     package var advice: String
     /// Terminals show the command, and pages the link.
     package var command: String
+    /// Whether the command fixes the problem, and does not only show more about it.
+    var isFix = false
     package var link: Link
     /// If it is set, `gaia doctor` reports the alarm as this fault, in this place.
     package var fault: Fault?
@@ -102,7 +104,7 @@ extension [Alarm] {
         var (groups, places): ([[Alarm]], [[String]: Int]) = ([], [:])
         for alarm in self {
             var key = ["\(groups.count)"]
-            if alarm.level == .bad, alarm.command.hasPrefix("gaia ") {
+            if alarm.level == .bad, alarm.isFix {
                 key = [alarm.command]
             } else if let summary = alarm.summary {
                 key = [alarm.level.rawValue, alarm.advice, summary.heading, summary.kind]

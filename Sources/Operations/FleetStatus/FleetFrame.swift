@@ -27,7 +27,7 @@ package struct FleetFrame: Sendable {
         package let record: WorkerRecord
         /// See ``StatusReport/workerStates``.
         package let status: String?
-        package let notices: [String]
+        package let notices: [(subsystem: String, text: String)]
 
         package var isGone: Bool { record.state == "gone" }
         package var hasLapsed: Bool { !isGone && record.leaseMilliseconds <= 0 }
@@ -107,7 +107,7 @@ extension LedgerSnapshot {
                 notices: worker.state == "gone"
                     ? []
                     : worker.load.filter { !isHidden($0.name) }.flatMap { load in
-                        load.notices.map { "\(load.name): \($0)" }
+                        load.notices.map { (subsystem: load.name, text: $0.text) }
                     })
         }
         func order(_ row: FleetFrame.WorkerRow) -> Int {

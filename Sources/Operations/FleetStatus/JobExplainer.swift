@@ -82,6 +82,7 @@ package struct JobExplainer: Sendable {
             return ("discarded", "It was discarded\(count): \(lastError(record)).")
         case .cancelled:
             let reason = lastError(record)
+            // Whoever cancels a job can give any reason. We look at it only to avoid saying "cancelled" twice.
             return ("cancelled", "It was \(reason.hasPrefix("cancelled ") ? "" : "cancelled: ")\(reason).")
         case .indeterminate:
             let step = record.summary.steps.first(where: \.isStarted).map {

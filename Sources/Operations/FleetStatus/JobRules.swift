@@ -11,7 +11,7 @@ extension Rules {
         /// - Parameter what: the rest of the sentence, for one schedule and for several.
         func report(
             _ level: Alarm.Level, _ problems: [CronProblem], _ what: (String, String), _ advice: String = "",
-            command: String? = nil
+            fix: String? = nil
         ) {
             let names = problems.map(\.name)
             guard let first = names.first else { return }
@@ -19,7 +19,7 @@ extension Rules {
             add(
                 level,
                 isOne ? "The schedule \(first) \(what.0)." : "The schedules \(Format.list(names)) \(what.1).",
-                advice, command: command ?? "see \(shell: "gaia cron show \(first)")",
+                advice, command: fix ?? "see \(shell: "gaia cron show \(first)")", isFix: fix != nil,
                 link: isOne
                     ? .init("Show the schedule", "/schedules", ["name": first])
                     : .init("Show schedules", "/schedules"),
@@ -30,7 +30,7 @@ extension Rules {
         report(
             .bad, overdue, ("is overdue by \(late)", "are overdue by up to \(late)"),
             overview.leader == nil ? "start a dispatcher" : "check the dispatcher's log",
-            command: overview.leader == nil ? "gaia dispatcher" : nil)
+            fix: overview.leader == nil ? "gaia dispatcher" : nil)
         report(
             .bad, overview.schedules.filter(\.isInvalid), ("is invalid and was paused", "are invalid and were paused"),
             "correct it")
@@ -92,90 +92,81 @@ extension Rules {
 
     // MARK: Workers and jobs
 
-    /// Problems that workers report. If several workers report the same text with different numbers, it is shown once, with the
-    /// numbers of the first.
+    /// Problems that workers report. If several workers report the same problem, it is shown once, with the text of the first.
     func notices() {
-        var places: [String: [String]] = [:]
-        var order: [(kind: String, subsystem: String, notice: String)] = []
+        var places: [[String]: [String]] = [:]
+        var order: [(problem: [String], subsystem: String, notice: SubsystemNotice)] = []
         for worker in ledger?.present ?? [] {
             for load in worker.load {
                 for notice in load.notices {
-                    let kind = "\(load.name): \(notice.split(separator: " ").filter { !$0.allSatisfy(\.isNumber) })"
-                    if places[kind] == nil { order.append((kind, load.name, notice)) }
-                    places[kind, default: []].append(worker.name)
+                    let problem = [load.name] + notice.problem
+                    if places[problem] == nil { order.append((problem, load.name, notice)) }
+                    places[problem, default: []].append(worker.name)
                 }
             }
         }
-        for (kind, subsystem, notice) in order {
-            let workers = Format.list(places[kind] ?? [])
-            let place = "\(workers), \(subsystem)"
-            if notice.hasPrefix(SubsystemNotice.noQueue) {
-                let queue = FleetBroker.jobsQueue(subsystem)
-                add(
-                    .bad, "\(workers) cannot consume from \(queue):\(notice.dropFirst(SubsystemNotice.noQueue.count))",
-                    "check that the queue exists, that most of its nodes run, and that the worker's user can read it",
-                    command: "see \(shell: "rabbitmq-queues quorum_status \(queue)")", link: .checks,
-                    fault: .queueUnavailable, place: "queue \(queue)")
-                continue
-            }
-            if notice == SubsystemNotice.blockedThreads {
-                add(
-                    .bad, "\(workers): \(notice), so its sleeps, its timers and a shutdown wait.",
-                    "cancel its job that does this in Task or Task.detached, and do that work in the handler itself",
-                    link: .workers)
-                continue
-            }
-            if notice.hasPrefix(SubsystemNotice.stuckDecoding) {
-                var alarm = Alarm(
-                    .bad, "\(place): \(notice). The jobs behind it wait.",
-                    "kill and restart that worker; when this payload has stopped four workers, it is rejected",
-                    link: .workers)
-                alarm.content = .init(types: [subsystem], textWithout: "\(place): decoding a payload does not end.")
-                found.append(alarm)
-                continue
-            }
-            if let kind = [SubsystemNotice.lockedJob, SubsystemNotice.refusedJob].first(where: notice.hasPrefix) {
-                let isLock = kind == SubsystemNotice.lockedJob
-                let suspect = isLock ? ledger?.overview.oldestJobWriter : nil
-                let cause = suspect.map { " The oldest transaction that has touched jobs is in \($0)." } ?? ""
-                var alarm = Alarm(
-                    .bad, "\(place): \(notice).\(cause)",
-                    isLock
-                        ? "wait for that transaction, or look it up in pg_stat_activity and end it"
-                        : "find its cause in the database's log, such as a trigger of yours; keep the fleet's own triggers",
-                    link: .workers)
-                alarm.content = .init(types: [subsystem], textWithout: "\(place): \(kind) (hidden).\(cause)")
-                found.append(alarm)
-                continue
-            }
-            if notice == SubsystemNotice.sharedUser {
-                add(
-                    .warning, "\(place): \(notice).",
-                    "start the worker as root with process.user = separate, or run process jobs on a separate worker",
-                    link: .workers, fault: .programUserShared, place: "worker \(workers)")
-                continue
-            }
-            if notice == SubsystemNotice.unconfined {
-                add(
-                    .warning, "\(place): \(notice).", "use Linux 5.19 or later, with Landlock on", link: .workers,
-                    fault: .programUnconfined, place: "worker \(workers)")
-                continue
-            }
-            if notice.hasPrefix(SubsystemNotice.freeArguments) {
-                add(
-                    .note,
-                    "\(place): \(notice). Many programs can then run any code, with the worker's network and the job's files.",
-                    "give each a template of its arguments, or let only trusted producers use it: docs/security.md",
-                    link: .workers, fault: .programArgumentsFree, place: "worker \(workers)")
-                continue
-            }
+        for (problem, subsystem, notice) in order {
+            report(notice, of: subsystem, on: Format.list(places[problem] ?? []))
+        }
+    }
+
+    private func report(_ notice: SubsystemNotice, of subsystem: String, on workers: String) {
+        let place = "\(workers), \(subsystem)"
+        switch notice.kind {
+        case .noQueue:
+            let queue = FleetBroker.jobsQueue(subsystem)
+            add(
+                .bad, "\(workers) cannot consume from \(queue): \(notice.detail ?? notice.text)",
+                "check that the queue exists, that most of its nodes run, and that the worker's user can read it",
+                command: "see \(shell: "rabbitmq-queues quorum_status \(queue)")", link: .checks,
+                fault: .queueUnavailable, place: "queue \(queue)")
+        case .blockedThreads:
+            add(
+                .bad, "\(workers): \(notice.text), so its sleeps, its timers and a shutdown wait.",
+                "cancel its job that does this in Task or Task.detached, and do that work in the handler itself",
+                link: .workers)
+        case .stuckDecoding:
             var alarm = Alarm(
-                .warning, "\(place): \(notice)", link: .init("Show \(subsystem)", "/type", ["name": subsystem]),
+                .bad, "\(place): \(notice.text). The jobs behind it wait.",
+                "kill and restart that worker; when this payload has stopped four workers, it is rejected",
+                link: .workers)
+            alarm.content = .init(types: [subsystem], textWithout: "\(place): decoding a payload does not end.")
+            found.append(alarm)
+        case .lockedJob, .refusedJob:
+            let isLock = notice.kind == .lockedJob
+            let suspect = isLock ? ledger?.overview.oldestJobWriter : nil
+            let cause = suspect.map { " The oldest transaction that has touched jobs is in \($0)." } ?? ""
+            var alarm = Alarm(
+                .bad, "\(place): \(notice.text).\(cause)",
+                isLock
+                    ? "wait for that transaction, or look it up in pg_stat_activity and end it"
+                    : "find its cause in the database's log, such as a trigger of yours; keep the fleet's own triggers",
+                link: .workers)
+            let what = isLock ? "another transaction keeps jobs locked" : "the database refuses jobs"
+            alarm.content = .init(types: [subsystem], textWithout: "\(place): \(what), such as (hidden).\(cause)")
+            found.append(alarm)
+        case .sharedUser:
+            add(
+                .warning, "\(place): \(notice.text).",
+                "start the worker as root with process.user = separate, or run process jobs on a separate worker",
+                link: .workers, fault: .programUserShared, place: "worker \(workers)")
+        case .unconfined:
+            add(
+                .warning, "\(place): \(notice.text).", "use Linux 5.19 or later, with Landlock on", link: .workers,
+                fault: .programUnconfined, place: "worker \(workers)")
+        case .freeArguments:
+            add(
+                .note,
+                "\(place): \(notice.text). Many programs can then run any code, with the worker's network and the job's files.",
+                "give each a template of its arguments, or let only trusted producers use it: docs/security.md",
+                link: .workers, fault: .programArgumentsFree, place: "worker \(workers)")
+        case .plain, .circuitOpen, .circuitHalfOpen, .failingCalls:
+            var alarm = Alarm(
+                .warning, "\(place): \(notice.text)", link: .init("Show \(subsystem)", "/type", ["name": subsystem]),
                 size: Thresholds.failuresMany,
                 summary: .init("Workers report # similar problems of \(subsystem)", workers))
-            alarm.summary?.detail = " (\(notice))"
-            // Similar notices differ only in words such as `api.example.org:443`.
-            alarm.summary?.kind = notice.split(separator: " ").filter { $0.allSatisfy(\.isLetter) }.joined()
+            alarm.summary?.detail = " (\(notice.text))"
+            alarm.summary?.kind = notice.family
             alarm.content = .init(types: [subsystem], textWithout: "\(place): (hidden)")
             found.append(alarm)
         }
@@ -206,5 +197,22 @@ extension Rules {
                     : .init(
                         "# types or subsystems are paused", pause.scope + (reason.isEmpty ? "" : " (\(pause.reason))")))
         }
+    }
+}
+
+// A user's subsystem gives us only text. So for plain notices, the wording is the only way to avoid showing one problem many times.
+extension SubsystemNotice {
+    /// Equal for notices that report the same problem. Plain ones can differ in numbers.
+    fileprivate var problem: [String] {
+        guard kind == .plain else { return [kind.rawValue, subject ?? ""] }
+        let words: [Substring] = text.split(separator: " ").filter { !$0.allSatisfy(\.isNumber) }
+        return [kind.rawValue, words.joined(separator: " ")]
+    }
+
+    /// Equal for notices that say the same about different subjects. Plain ones can differ in words such as `api.example.org:443`.
+    fileprivate var family: String {
+        guard kind == .plain else { return kind.rawValue }
+        let words: [Substring] = text.split(separator: " ").filter { $0.allSatisfy(\.isLetter) }
+        return "\(kind.rawValue) \(words.joined())"
     }
 }

@@ -11,7 +11,7 @@ extension Rules {
         if overview.leader == nil {
             add(
                 .bad, "There is no leader: retries and scheduled jobs are stuck.",
-                "start a dispatcher", command: "gaia dispatcher", link: .scheduled, fault: .leaderAbsent)
+                "start a dispatcher", command: "gaia dispatcher", isFix: true, link: .scheduled, fault: .leaderAbsent)
         }
         if overview.overdueSeconds >= Thresholds.overdueSeconds {
             // Without a leader, that is the fault. Paused jobs stay due until they are resumed.
@@ -20,7 +20,8 @@ extension Rules {
                 .bad,
                 "\(Format.capped(overview.overdue)) jobs are overdue, the first by \(Format.span(overview.overdueSeconds)).",
                 overview.leader == nil ? "start a dispatcher" : "check the dispatcher's log",
-                command: overview.leader == nil ? "gaia dispatcher" : "see also gaia doctor", link: .scheduled,
+                command: overview.leader == nil ? "gaia dispatcher" : "see also gaia doctor",
+                isFix: overview.leader == nil, link: .scheduled,
                 fault: isFault ? .scheduledOverdue : nil,
                 place: "scheduled jobs")
         }
@@ -52,7 +53,8 @@ extension Rules {
         let shown = present.count { !$0.isRelay }
         if shown == 0 {
             return add(
-                .bad, "There are no workers: no jobs run.", "start one", command: "gaia worker", link: .workers,
+                .bad, "There are no workers: no jobs run.", "start one", command: "gaia worker", isFix: true,
+                link: .workers,
                 fault: .workerAbsent)
         }
         if let all = ledger?.overview.workers, all > shown,
@@ -82,7 +84,7 @@ extension Rules {
         }
         if let longest = stalls.map(\.seconds).max() {
             let isExplained = present.flatMap(\.load).filter { $0.stalledSeconds != nil }.flatMap(\.notices).contains {
-                $0.hasPrefix(SubsystemNotice.lockedJob) || $0.hasPrefix(SubsystemNotice.refusedJob)
+                $0.kind == .lockedJob || $0.kind == .refusedJob
             }
             add(
                 .bad,
@@ -130,7 +132,7 @@ extension Rules {
                 )
             add(
                 .bad, "Jobs wait in the backlog of \(name), but \(why).", remedy.advice,
-                command: remedy.command, link: .init("Show the backlog", "/backlog"),
+                command: remedy.command, isFix: true, link: .init("Show the backlog", "/backlog"),
                 fault: unserved, place: "backlog \(name)",
                 summary: .init(
                     "Jobs wait in # backlogs, but no worker runs them",
@@ -157,6 +159,7 @@ extension Rules {
             let what = missing.count == 1 ? "Missing queue" : "Missing queues"
             add(
                 .bad, "\(what): \(Format.list(missing)).", "apply the topology", command: "gaia topology apply",
+                isFix: true,
                 link: .checks, fault: .queueMissing)
         }
     }
@@ -176,6 +179,7 @@ extension Rules {
             let content = queue.name == FleetBroker.enqueueQueue ? requests : Format.jobs(ready)
             add(
                 .bad, "\(queue.name) has \(content), but \(reason).", remedy.advice, command: remedy.command,
+                isFix: true,
                 link: link, fault: fault, place: place,
                 summary: .init(
                     "# queues have messages, but \(plural ?? reason)", "\(queue.name) (\(Format.count(ready)))"))
@@ -193,7 +197,7 @@ extension Rules {
         guard let subsystem = queue.subsystem else { return }
         // Then ``notices()`` reports the cause.
         let notices = present.flatMap(\.load).filter { $0.name == subsystem }.flatMap(\.notices)
-        if notices.contains(where: { $0.hasPrefix(SubsystemNotice.noQueue) }) { return }
+        if notices.contains(where: { $0.kind == .noQueue }) { return }
         if let feature = ledger?.parts.offSubsystems[subsystem] {
             let remedy = Remedy("remove it from features.off, then restart the processes")
             stuck(but: "the feature \(feature) is off", remedy, link: .checks, fault: .queueUnserved)

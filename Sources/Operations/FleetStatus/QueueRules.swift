@@ -104,6 +104,7 @@ extension Rules {
         if !missing.isEmpty {
             add(
                 .bad, "The broker lacks \(Format.list(missing)).", "apply the topology", command: "gaia topology apply",
+                isFix: true,
                 link: .checks)
         }
         for (queue, strangers) in Dictionary(grouping: wiring.strangers, by: \.queue).sorted(by: { $0.key < $1.key })

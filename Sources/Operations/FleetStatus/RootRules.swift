@@ -11,7 +11,8 @@ extension Rules {
             let level: Alarm.Level = groups.contains(where: \.state.isUsable) ? .warning : .bad
             if let (text, remedy) = root.difference(among: groups) {
                 add(
-                    level, text, remedy.advice, command: remedy.command, link: .workers, fault: .rootDifferent,
+                    level, text, remedy.advice, command: remedy.command, isFix: true, link: .workers,
+                    fault: .rootDifferent,
                     place: "root \(root.name)")
             }
             if let (text, remedy) = root.unreadability(among: groups) {

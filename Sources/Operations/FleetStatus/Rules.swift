@@ -78,14 +78,16 @@ package final class Rules {
     }
 
     func add(
-        _ level: Alarm.Level, _ text: String, _ advice: String = "", command: String = "", link: Alarm.Link,
+        _ level: Alarm.Level, _ text: String, _ advice: String = "", command: String = "", isFix: Bool = false,
+        link: Alarm.Link,
         fault: Fault? = nil, place: String = "fleet", size: Int = 0, summary: Alarm.Summary? = nil,
         decisions: [Decision]? = nil
     ) {
-        found.append(
-            Alarm(
-                level, text, advice, command: command, link: link, fault: fault, place: place, size: size,
-                summary: summary, decisions: decisions))
+        var alarm = Alarm(
+            level, text, advice, command: command, link: link, fault: fault, place: place, size: size,
+            summary: summary, decisions: decisions)
+        alarm.isFix = isFix && !command.isEmpty
+        found.append(alarm)
     }
 
     // MARK: Servers
@@ -135,12 +137,15 @@ package final class Rules {
                 link: Alarm.Link("Show jobs", "/jobs"))
         }
         for (kind, advice) in [
-            ("queue", "the leader publishes again the jobs that the ledger has; enqueue the others again"),
-            ("exchange", "bind the queues of your own subscribers again"),
+            (
+                BrokerPart.Kind.queue,
+                "the leader publishes again the jobs that the ledger has; enqueue the others again"
+            ),
+            (BrokerPart.Kind.exchange, "bind the queues of your own subscribers again"),
         ] {
-            let parts = ledger?.overview.vanished.filter { $0.hasPrefix("the \(kind) ") } ?? []
+            let parts: [String] = (ledger?.overview.vanished ?? []).filter { $0.kind == kind }.map(\.description)
             if parts.isEmpty { continue }
-            let lost = kind == "queue" ? "messages" : "bindings"
+            let lost = kind == .queue ? "messages" : "bindings"
             add(
                 .warning,
                 "In the last hour, \(Format.list(parts)) had vanished. \(parts.count == 1 ? "It is" : "They are") back, without the \(lost).",

@@ -46,10 +46,11 @@ extension FleetConfiguration {
     ///
     /// - Parameters:
     ///   - introduction: printed when all are ready.
+    ///   - exports: lines that set variables. They are printed together with those of the fleet.
     ///   - replacesRoots: whether to forget the roots that no running worker has. A developer often deletes or changes the directory.
     ///   - keepToken: gets the secret of the admin token.
     package func runAll(
-        saying introduction: [PrintableText] = [],
+        saying introduction: [PrintableText] = [], exports: [PrintableText] = [],
         access: DevelopmentAccess = DevelopmentAccess(), replacesRoots: Bool = false,
         keepToken: (String) throws -> Void = { _ in }
     ) async throws {
@@ -74,7 +75,7 @@ extension FleetConfiguration {
             ? [] : ["The last GAIA_TOKEN is no longer current, so there is a new one."]
         let ready = ReadyBanner(
             lines: steps.map { "schema: applied \($0)" as PrintableText } + replaced + introduction,
-            last: "Try: gaia enqueue --type gaia.noop.v1 --wait", parts: 5)
+            exports: exports, last: "Try: gaia enqueue --type gaia.noop.v1 --wait", parts: 5)
         let (registry, monitor) = (metricsRegistry(), HealthMonitor())
         let exporter = try tracing("fleet", configuration.name, registry)
         let (dispatcherStart, webStart, workerStart) = (ProcessStart(), ProcessStart(), ProcessStart())
@@ -92,8 +93,7 @@ extension FleetConfiguration {
             let variables =
                 [("GAIA_URL", url), ("GAIA_TOKEN", token)]
                 + (madeSecret.map { [("GAIA_JWT_SECRET", $0)] } ?? [])
-            let exports = variables.map(ReadyBanner.export)
-            ready.partIsReady(adding: exports + (hasPage ? ["In a browser: \(url)/#token=\(token)"] : []))
+            ready.partIsReady(adding: hasPage ? ["In a browser: \(url)/#token=\(token)"] : [], exporting: variables)
         }
         let fleet = DevelopmentFleet(settings: self, jwt: server.jwt, monitor: monitor, banner: ready)
         var added: [any Service] = []

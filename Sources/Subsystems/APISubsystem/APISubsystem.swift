@@ -22,7 +22,7 @@ import Roots
 /// ```
 ///
 /// A worker has one `APISubsystem`, with one connection pool for all its calls.
-package struct APISubsystem: Subsystem {
+package struct APISubsystem: NoticeSource {
     private let caller: APICaller
 
     /// - Parameters:
@@ -57,14 +57,19 @@ package struct APISubsystem: Subsystem {
     package var breakers: [BreakerStatus] { caller.breakers.statuses(atMost: 100) }
 
     /// One line for each host whose circuit breaker is not closed, or where a quarter of the recent calls have failed.
-    package var notices: [String] {
-        breakers.compactMap { breaker in
+    package var typedNotices: [SubsystemNotice] {
+        breakers.compactMap { (breaker: BreakerStatus) -> SubsystemNotice? in
             guard breaker.state == CircuitBreaker.State.closed.rawValue else {
-                return "circuit breaker for \(breaker.host) is \(breaker.state)"
-                    + (breaker.pauseMilliseconds.map { ", no calls for \($0) ms" } ?? "")
+                let isOpen = breaker.state == CircuitBreaker.State.open.rawValue
+                let pause: String = breaker.pauseMilliseconds.map { ", no calls for \($0) ms" } ?? ""
+                return SubsystemNotice(
+                    isOpen ? .circuitOpen : .circuitHalfOpen,
+                    "circuit breaker for \(breaker.host) is \(breaker.state)\(pause)", subject: breaker.host)
             }
-            return breaker.failures >= max(10, breaker.calls / 4)
-                ? "\(breaker.failures) of the last \(breaker.calls) calls to \(breaker.host) have failed" : nil
+            guard breaker.failures >= max(10, breaker.calls / 4) else { return nil }
+            return SubsystemNotice(
+                .failingCalls, "\(breaker.failures) of the last \(breaker.calls) calls to \(breaker.host) have failed",
+                subject: breaker.host)
         }
     }
 

@@ -88,6 +88,7 @@ final class BrowserInstance: Sendable {
 
     private static func explained(_ end: ProcessEnd) -> BrowserPoolError {
         let words = String(decoding: end.error.bytes, as: UTF8.self)
+        // Chromium has no exit status for this cause, only its text.
         if words.contains("No usable sandbox") || words.contains("no-sandbox is not supported") {
             return BrowserPoolError(
                 .notSandboxed,

@@ -48,7 +48,7 @@ enum BrowserFailure {
         return JobFailure(.permanent, code: "browser.exception", message: "the JavaScript threw an exception: \(first)")
     }
 
-    /// The failure of a navigation, from Chromium's error name and the proxy's failed connections.
+    /// The failure of a navigation, from Chromium's error name and the proxy's failed connections. Chromium gives only that text.
     ///
     /// - Parameter failures: the failed connections since the navigation started. The browser does not know why they failed, the
     ///   proxy does.

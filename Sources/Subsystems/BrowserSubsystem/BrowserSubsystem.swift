@@ -22,7 +22,7 @@ import Roots
 /// ```
 ///
 /// A worker has one `BrowserSubsystem` with one pool. The first job starts the first browser.
-package struct BrowserSubsystem: Subsystem {
+package struct BrowserSubsystem: NoticeSource {
     /// Nil if this instance only describes its job types.
     let access: BrowserAccess?
     private let settings: BrowserSettings
@@ -64,7 +64,7 @@ package struct BrowserSubsystem: Subsystem {
 
     /// Warns if a page that breaks out of Chromium's sandbox could read the worker's memory. It could if browsers and worker run
     /// as the same user and the kernel has no Landlock.
-    package var notices: [String] {
+    package var typedNotices: [SubsystemNotice] {
         guard let access, access.pool.account == nil, ProcessIsolation.current == .none else { return [] }
         return [SubsystemNotice.sharedUser]
     }

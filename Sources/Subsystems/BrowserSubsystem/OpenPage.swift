@@ -367,6 +367,7 @@ private final class Worlds: Sendable {
     func forgetAll() { objects.withLock { $0 = [:] } }
 }
 
+// Chromium uses the same few codes for all refusals. Only its text tells them apart.
 extension DevToolsError {
     /// Whether the page was closed, during the command or before it.
     var isPageClosed: Bool {

@@ -89,6 +89,7 @@ extension OpenPage {
         do { try await send(method, parameters) } catch let error as DevToolsError {
             guard case .refused(_, let message) = error.reason else { throw error }
             // A new tab can share its process with the first one, and then has its locale and time zone already.
+            // Chromium says so only in its text.
             if message.contains("already in effect") { return }
             throw JobFailure(
                 .permanent, code: "browser.bad-option", message: "'\(name)': the browser refused \(value): \(message)")

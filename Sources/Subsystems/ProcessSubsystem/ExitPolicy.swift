@@ -44,10 +44,11 @@ struct ExitPolicy {
                 .permanent, "signal-\(signal)", "the program was terminated by signal \(signal)\(output)")
         case (_, .exited(let status)):
             if expectedExit.contains(status) { return nil }
-            // Java stops itself, because its heap is a part of the memory limit.
+            // Java stops itself, because its heap is a part of the memory limit. Only its output says why.
             if !retryExit.contains(status), end.error.bytes.contains("OutOfMemoryError: Java heap space".utf8) {
                 return interrupted(.permanent, "memory", exceeded("memory limit", "memory_bytes"))
             }
+            // An exit status does not say that access was denied. Only the output of the program does.
             let hint = output.contains("Permission denied") ? Self.permissionHint : ""
             return JobFailure(
                 retryExit.contains(status) ? .transient : .permanent, code: "process.exit-\(status)",

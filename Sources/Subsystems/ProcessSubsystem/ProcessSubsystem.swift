@@ -22,7 +22,7 @@ import SubsystemKit
 /// attempt and token (`GAIA_JOB_KEY`, `GAIA_JOB_ATTEMPT`, `GAIA_JOB_TOKEN`), and can use them to be idempotent. For a
 /// program that cannot be idempotent, use `process.run-once.v1`: if it is interrupted, its job becomes indeterminate and an
 /// operator decides.
-package struct ProcessSubsystem: Subsystem {
+package struct ProcessSubsystem: NoticeSource {
     private let settings: ProcessSettings
     private let runner: ProcessRunner
     private let commands: [String: OpenCommand]
@@ -78,13 +78,15 @@ package struct ProcessSubsystem: Subsystem {
         try Confinement.check(settings, roots: roots.roots, workerFiles: files)
     }
 
-    package var notices: [String] {
+    package var typedNotices: [SubsystemNotice] {
         let free = settings.commands.filter { $0.hasFreeArguments || $0.takesDirectory }.map(\.name)
-        return (accounts.areOwn || settings.isUserShared ? [SubsystemNotice.sharedUser] : [])
-            + (settings.isolation == .none ? [SubsystemNotice.unconfined] : [])
-            + (accounts.name == nil && settings.userNaming == .none ? [Self.namelessNotice] : [])
-            + credentialsWithoutCommand
-            + (free.isEmpty ? [] : ["\(SubsystemNotice.freeArguments) \(free.joined(separator: ", "))"])
+        var found: [SubsystemNotice] = []
+        if accounts.areOwn || settings.isUserShared { found.append(.sharedUser) }
+        if settings.isolation == .none { found.append(.unconfined) }
+        if accounts.name == nil && settings.userNaming == .none { found.append(.plain(Self.namelessNotice)) }
+        found += credentialsWithoutCommand.map(SubsystemNotice.plain)
+        if !free.isEmpty { found.append(.freeArguments(commands: free)) }
+        return found
     }
 
     private static let namelessNotice =

@@ -63,7 +63,7 @@ struct SubsystemTests {
                 let load = try await eventually("the worker's report") {
                     try await fleet.store.workers().first?.load.first
                 }
-                #expect(load.slots == 2 && load.notices == ["out of paper"] && load.holdings == "2 printers")
+                #expect(load.slots == 2 && load.notices == [.plain("out of paper")] && load.holdings == "2 printers")
                 await services.triggerGracefulShutdown()
                 gate.open()
             }

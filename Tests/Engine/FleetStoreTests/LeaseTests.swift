@@ -38,6 +38,8 @@ struct LeaseTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let worker = try await ledger.worker("w", lease: .seconds(10))
             let quoted = "\"all\" of 127.0.0.1:80 is left alone\n\u{e9}"
+            let locked = SubsystemNotice.lockedJob(key: quoted)
+            let long = SubsystemNotice.plain(String(repeating: "x", count: 300))
             var counters = SubsystemCounters()
             (counters.ended, counters.failed, counters.retried) = (7, 2, 3)
             counters.run.add(.milliseconds(20))
@@ -46,7 +48,7 @@ struct LeaseTests {
                 subsystems: [
                     .init(
                         name: "api", busy: 2, slots: 5, waiting: 1,
-                        notices: [quoted] + Array(repeating: String(repeating: "x", count: 300), count: 20),
+                        notices: [locked] + Array(repeating: long, count: 20),
                         holdings: quoted,
                         counters: counters),
                     .init(name: "file", busy: 1, slots: 4, waiting: 0),
@@ -55,9 +57,9 @@ struct LeaseTests {
             let told = try #require(try await ledger.store.workers().first).load
             #expect(told.map(\.name) == ["api", "file"])
             #expect((told[0].busy, told[0].slots, told[0].waiting) == (2, 5, 1))
-            #expect(told[0].notices.first == quoted)
+            #expect(told[0].notices.first == locked)
             #expect(told[0].holdings == quoted && told[1].holdings == nil)
-            #expect(told[0].notices.count == 10 && told[0].notices.last?.count == 200)
+            #expect(told[0].notices.count == 10 && told[0].notices.last?.text.count == 200)
             #expect(told[1].notices.isEmpty)
             #expect(told[0].counters == counters && told[1].counters == nil)
         }

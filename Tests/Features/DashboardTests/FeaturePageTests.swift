@@ -44,8 +44,9 @@ struct FeaturePageTests {
             #expect(try await ada.post("/action", "confirmed=yes&verb=close+lesson&lesson=parser").status == 403)
 
             try await store.pool.script("insert into gaia.lesson (name) values ('parser')")
-            _ = try await store.beginAction("close lesson", on: "parser", by: "command")
-            _ = try await store.beginAction("release lock", on: "account-mina", by: "command")
+            _ = try await store.beginAction(
+                "close lesson", on: "parser", kind: .init(rawValue: "lesson"), by: "command")
+            _ = try await store.beginAction("release lock", on: "account-mina", kind: .lock, by: "command")
             // A hidden type is hidden from everybody.
             for client in [viewer, admin] {
                 for path in ["/lessons", "/activity"] {

@@ -71,16 +71,16 @@ struct SnapshotTests {
             $0.broker?.alarm = "low on disk"
         },
         .database(.programUserShared) {
-            $0.fleet?.workers = [worker("one", serving: "api", notices: ["api is slow", SubsystemNotice.sharedUser])]
+            $0.fleet?.workers = [worker("one", serving: "api", notices: [.plain("api is slow"), .sharedUser])]
         },
         .database(.programUnconfined) {
-            $0.fleet?.workers = [worker("one", serving: "api", notices: [SubsystemNotice.unconfined])]
+            $0.fleet?.workers = [worker("one", serving: "api", notices: [.unconfined])]
         },
         .database(.programArgumentsFree) {
-            $0.fleet?.workers = [worker("one", serving: "api", notices: ["\(SubsystemNotice.freeArguments) sh"])]
+            $0.fleet?.workers = [worker("one", serving: "api", notices: [.freeArguments(commands: ["sh"])])]
         },
         .database(.queueUnavailable) {
-            $0.fleet?.workers = [worker("one", serving: "api", notices: ["\(SubsystemNotice.noQueue) no answer"])]
+            $0.fleet?.workers = [worker("one", serving: "api", notices: [.noQueue(error: "no answer")])]
         },
         .database(.resultsUnpublished) {
             $0.fleet?.overview.unpublished = [
@@ -210,7 +210,7 @@ struct SnapshotTests {
     )
     func development() {
         func role(_ name: String, _ part: String) -> DatabaseState.Role {
-            .init(name: name, part: part, wide: ["is a superuser"], missing: [], commitsAsynchronously: false)
+            .init(name: name, part: part, wide: ["is a superuser"], isSuperuser: true)
         }
         func faults(_ change: (inout Deployment) -> Void) -> Set<Fault> {
             var deployment = Self.healthy
@@ -253,7 +253,7 @@ struct SnapshotTests {
     private static let needs = Needs(subsystems: ["api", "file"])
 
     private static func worker(
-        _ name: String, serving subsystem: String, notices: [String] = [], stalledSeconds: Int? = nil
+        _ name: String, serving subsystem: String, notices: [SubsystemNotice] = [], stalledSeconds: Int? = nil
     ) -> WorkerRecord {
         WorkerRecord(
             id: 1, name: name, host: "host", processID: 1, version: "1", state: "live", subsystems: [subsystem],

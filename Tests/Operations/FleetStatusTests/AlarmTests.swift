@@ -182,7 +182,8 @@ struct AlarmTests {
 
     @Test("Decisions come first, then warnings about more jobs, and each has a link and advice without a command")
     func worstFirst() {
-        var fleet = ledger([worker(load: [counters("api", ended: 0, notices: ["circuit breaker for a:1 is open"])])]) {
+        let open = SubsystemNotice(.circuitOpen, "circuit breaker for a:1 is open", subject: "a:1")
+        var fleet = ledger([worker(load: [counters("api", ended: 0, notices: [open])])]) {
             ($0.indeterminateJobs, $0.undecided) = (1, [undecided("k", "indeterminate")])
         }
         fleet.failures.jobsByType = ["a.b.v1": 2, "api.request.v1": 222]
@@ -230,7 +231,7 @@ struct AlarmTests {
 
     @Test("Alarms about several queues or hosts are one, which names no host of a hidden type")
     func merging() {
-        let notices = ["a.example", "b.example"].map { "the breaker for \($0) is open" }
+        let notices = ["a.example", "b.example"].map { SubsystemNotice.plain("the breaker for \($0) is open") }
         let fleet = ledger([worker(load: [counters("api", ended: 0, notices: notices)])])
         let unserved = ["x", "y"].map { BrokerSnapshot.Queue(name: "gaia.jobs.\($0)", ready: 2, consumers: 0) }
         let found = alarms(snapshot(fleet, queues: unserved))
@@ -244,11 +245,58 @@ struct AlarmTests {
         let workers = (1...4).map {
             worker(
                 "w\($0)", id: Int64($0),
-                load: [counters("api", ended: 0, notices: ["breaker of a:80 is open for \($0) ms"])])
+                load: [counters("api", ended: 0, notices: [.plain("breaker of a:80 is open for \($0) ms")])])
         }
         #expect(
             alarms(snapshot(ledger(workers))).map(\.text) == [
                 "w1, w2, w3 and 1 more, api: breaker of a:80 is open for 1 ms"
+            ])
+    }
+
+    private func alarms(reporting notices: [SubsystemNotice]) -> [Alarm] {
+        var workers: [WorkerRecord] = []
+        for (index, notice) in notices.enumerated() {
+            let load = counters("api", ended: 0, notices: [notice])
+            workers.append(worker("w\(index + 1)", id: Int64(index + 1), load: [load]))
+        }
+        return alarms(snapshot(ledger(workers)))
+    }
+
+    @Test("A notice is judged by its kind, even if its text is that of another kind")
+    func noticeKinds() {
+        let real = SubsystemNotice.noQueue(error: "no answer")
+        let bad = alarms(reporting: [real])
+        #expect(bad.map(\.text) == ["w1 cannot consume from gaia.jobs.api: no answer"])
+        #expect(bad.first?.level == .bad && bad.first?.fault == .queueUnavailable)
+        let plain = alarms(reporting: [.plain(real.text)])
+        #expect(plain.map(\.text) == ["w1, api: cannot consume from its queue: no answer"])
+        #expect(plain.first?.level == .warning && plain.first?.fault == nil)
+    }
+
+    @Test("Notices with the same kind and subject are shown once, and those about other subjects are listed together")
+    func noticeSubjects() {
+        let first = SubsystemNotice(.circuitOpen, "first", subject: "a")
+        let same = alarms(reporting: [first, SubsystemNotice(.circuitOpen, "second", subject: "a")])
+        #expect(same.count == 1 && same.first?.text.hasSuffix("w2, api: first") == true)
+        let other = alarms(reporting: [first, SubsystemNotice(.circuitOpen, "second", subject: "b")])
+        #expect(other.count == 1 && other.first?.text.hasPrefix("Workers report 2 similar problems of api") == true)
+    }
+
+    @Test("A notice of a kind that only a newer worker knows is shown as a plain one")
+    func unknownNoticeKind() throws {
+        let json = #"{"kind": "later", "text": "out of paper"}"#
+        let notice = try PayloadCoding.decode(SubsystemNotice.self, from: Array(json.utf8))
+        #expect(notice == SubsystemNotice.plain("out of paper"))
+    }
+
+    @Test("Vanished queues and exchanges get an alarm each")
+    func vanished() {
+        let parts = [BrokerPart(kind: .exchange, name: "gaia.events"), BrokerPart(kind: .queue, name: "gaia.dead")]
+        let fleet = ledger([worker()]) { $0.vanished = parts }
+        #expect(
+            alarms(snapshot(fleet)).map(\.text) == [
+                "In the last hour, the queue gaia.dead had vanished. It is back, without the messages.",
+                "In the last hour, the exchange gaia.events had vanished. It is back, without the bindings.",
             ])
     }
 }

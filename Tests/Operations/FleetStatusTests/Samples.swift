@@ -1,3 +1,5 @@
+import FleetModel
+
 @testable import FleetStatus
 @testable import FleetStore
 
@@ -17,7 +19,8 @@ func worker(
 
 /// A subsystem's part of a worker's report.
 func counters(
-    _ name: String, ended: Int, failed: Int = 0, retried: Int = 0, runs: [Duration] = [], notices: [String] = []
+    _ name: String, ended: Int, failed: Int = 0, retried: Int = 0, runs: [Duration] = [],
+    notices: [SubsystemNotice] = []
 ) -> WorkerLoad.Subsystem {
     var counters = SubsystemCounters()
     (counters.ended, counters.failed, counters.retried) = (ended, failed, retried)

@@ -105,7 +105,7 @@ struct RunJobTests {
             (settings.user, settings.isUserShared) = (user, isShared)
             let threads = FileThreads(named: "test", count: 1)
             let subsystem = try ProcessSubsystem(settings, roots: try Roots([], threads: threads))
-            #expect(subsystem.notices == (isNoted ? [SubsystemNotice.sharedUser] : []), "\(user)")
+            #expect(subsystem.typedNotices == (isNoted ? [SubsystemNotice.sharedUser] : []), "\(user)")
             await subsystem.close()
             await threads.close()
         }

@@ -476,7 +476,7 @@ package enum PayloadCoding {
         case .keyNotFound(let key, let context): "\(place(context.codingPath + [key])) is missing"
         case .typeMismatch(let type, let context): "\(place(context.codingPath)) is not of type \(wireName(type))"
         case .valueNotFound(_, let context): "\(place(context.codingPath)) must not be null"
-        // The decoder does not say what is wrong, and its text sounds like a syntax error.
+        // The decoder does not say what is wrong, and its text sounds like a syntax error. It has no code for this case.
         case .dataCorrupted(let context) where context.debugDescription == "The given data was not valid JSON.":
             "the payload is not valid JSON, or has a number that does not fit, such as 1.5 for an integer"
         case .dataCorrupted(let context): "\(place(context.codingPath)): \(context.debugDescription)"

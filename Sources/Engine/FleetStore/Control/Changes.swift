@@ -6,6 +6,7 @@ package struct Change: Sendable {
     /// Its line under Activity.
     package var verb: String
     package let target: String
+    package var targetKind = OperatorAction.TargetKind.other
     /// A request is late, and is refused, if another one with the same scope was sent after it and has arrived first. The default is
     /// the noun of the verb and the target, such as `limit api.*` for `set limit`. Nil if the order does not matter.
     package var scope: String?
@@ -18,6 +19,8 @@ package struct Change: Sendable {
     /// False if the change needs several transactions, or another server. If a process dies during such a change, a repeat of the
     /// request runs it again.
     package var isAtomic = true
+    /// One cancellation cannot undo another, whatever their reasons are. So neither makes the other late.
+    package var isCancellation = false
 
     package init(_ verb: String, on target: String, _ configure: (inout Change) -> Void = { _ in }) {
         let text = String(String.UnicodeScalarView(target.unicodeScalars.prefix(300).filter { $0 != "\0" }))
@@ -105,8 +108,7 @@ extension FleetStore {
             }
             var change = change
             try await check(&change)
-            // One cancellation cannot undo another, whatever their reasons are.
-            let effect = change.verb.hasPrefix("cancel") ? Array("cancel".utf8) : content
+            let effect = change.isCancellation ? Array("cancel".utf8) : content
             let refusal = try await pool.execute(
                 SQL.requestBegin(
                     principal: principal, id: id, content: content, sentUnixMilliseconds: request.id.sentAt,
@@ -115,7 +117,9 @@ extension FleetStore {
             if let refusal = refusal.flatMap(RequestRefusal.init) { throw refusal }
             // The line comes first, so that it is not missing if the process dies during a change that is not atomic.
             var line: Int64?
-            if let actor = request.actor { line = try await beginAction(change.verb, on: change.target, by: actor) }
+            if let actor = request.actor {
+                line = try await beginAction(change.verb, on: change.target, kind: change.targetKind, by: actor)
+            }
             let answer: Answer
             do { answer = try await body(line) } catch {
                 // `try?`: otherwise the next copy can begin after ten seconds.

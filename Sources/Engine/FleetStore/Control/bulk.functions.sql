@@ -197,8 +197,9 @@ begin
     if bulk.verb = 'retry' and (gaia.may_have_ended(~(1::bigint << 63))
         or exists (select from gaia.timeline where cause in ('failover', 'restore') and noticed_at > bulk.created_at)) then
         update gaia.bulk_action set state = 'stopped', changed_at = now() where id = bulk.id;
-        insert into gaia.operator_action (actor, verb, target, outcome)
-        values ('dispatcher', 'stop bulk action', bulk.id, 'Stopped after a failover or a restore. Its other jobs may have run already.');
+        insert into gaia.operator_action (actor, verb, target, target_kind, outcome)
+        values ('dispatcher', 'stop bulk action', bulk.id, 'bulk_action',
+            'Stopped after a failover or a restore. Its other jobs may have run already.');
         return false;
     elsif bulk.state = 'failed' then
         return false;

@@ -10,6 +10,8 @@ create table gaia.operator_action (
     actor text not null,
     verb text not null,
     target text not null,
+    -- What the target is, if a page treats it specially: 'run', 'bulk_action', 'lock', or a kind that a feature has added.
+    target_kind text not null default 'other',
     -- Null if the process or its connection failed before it stored the outcome. Then we cannot tell whether the action happened.
     outcome text
 );

@@ -28,13 +28,13 @@ update gaia.request set answer = @answer, binds_others = @binds_others
 where sender = gaia.request_sender(@principal) and id = gaia.request_id(@id);
 
 -- name: actionBegin :one
-insert into gaia.operator_action (actor, verb, target) values (@actor, @verb, @target) returning id;
+insert into gaia.operator_action (actor, verb, target, target_kind) values (@actor, @verb, @target, @target_kind) returning id;
 
 -- name: actionList :many
 -- returns: OperatorAction
 -- null: @target
 -- Lists the audit log of operators' actions, newest first.
-select id, at, actor, verb, target, outcome
+select id, at, actor, verb, target, outcome, target_kind
 from gaia.operator_action
 where id <= @highest_id and (@target::text is null or target = @target)
 order by id desc

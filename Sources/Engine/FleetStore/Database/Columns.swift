@@ -4,6 +4,7 @@ import FleetModel
 import PostgresClient
 
 extension JobState: PostgresText {}
+extension BrokerPart.Kind: PostgresText {}
 
 extension PostgresRow {
     /// Reads `json` or `jsonb`. A `String` or `[UInt8]` gets its text, and any other type is decoded from it.

@@ -1,3 +1,4 @@
+import FleetModel
 import PostgresClient
 
 /// The state of the fleet for `gaia top`, which reads it every second.
@@ -40,8 +41,8 @@ package struct FleetOverview: Sendable, Equatable {
     package var timelineChange: TimelineChange?
     /// Jobs that were recently found without a message, and published again.
     package var lostMessages = 0
-    /// The exchanges and queues that had vanished in the last hour, such as `the queue gaia.dead`.
-    package var vanished: [String] = []
+    /// The exchanges and queues that had vanished in the last hour.
+    package var vanished: [BrokerPart] = []
     package var tableLock: TableLock?
     /// The oldest open transaction that has stored, changed or locked jobs. It is the likely cause if a worker finds a job locked.
     package var oldestJobWriter: DatabaseSession?

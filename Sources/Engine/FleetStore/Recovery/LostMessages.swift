@@ -73,8 +73,8 @@ extension FleetStore {
     }
 
     /// Notes that a process has declared these exchanges and queues again, for an alarm.
-    package func note(vanished parts: [String]) async throws {
-        try await pool.execute(SQL.noteVanished(parts: parts))
+    package func note(vanished parts: [BrokerPart]) async throws {
+        try await pool.execute(SQL.noteVanished(kinds: parts.map(\.kind.rawValue), names: parts.map(\.name)))
     }
 
     /// A worker holds the messages of these jobs, and has not claimed them yet.

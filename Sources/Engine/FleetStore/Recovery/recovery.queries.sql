@@ -240,12 +240,13 @@ where not exists (select from gaia.job_by_key(given.subsystem, given.key))
     or exists (select from gaia.timeline where cause = 'crash' and moment between lost_since - interval '1 second' and noticed_at));
 
 -- name: noteVanished :count
--- @parts: exchanges and queues.
-insert into gaia.vanished (part, at) select distinct unnest(@parts::text[]), now() order by 1
-on conflict (part) do update set at = excluded.at;
+insert into gaia.vanished (kind, name, at)
+select distinct kind, name, now() from unnest(@kinds::text[], @names::text[]) as given (kind, name) order by kind, name
+on conflict (kind, name) do update set at = excluded.at;
 
 -- name: vanished :many
-select part from gaia.vanished where at > now() - interval '1 hour' order by part limit 100;
+-- returns: BrokerPart
+select kind, name from gaia.vanished where at > now() - interval '1 hour' order by kind, name limit 100;
 
 -- name: beginTimeline :count
 select case when not exists (select from gaia.timeline) then (select count(*) from gaia.check_timeline()) end;

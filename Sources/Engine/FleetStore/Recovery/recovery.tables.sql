@@ -6,7 +6,8 @@
 -- The exchanges and queues that had vanished from the broker, and that a process has declared again. An alarm shows them for an hour,
 -- because their messages and the bindings of subscribers do not come back.
 create table gaia.vanished (
-    -- For example 'the queue gaia.dead'.
-    part text primary key,
-    at timestamptz not null
+    kind text not null check (kind in ('exchange', 'queue')),
+    name text not null,
+    at timestamptz not null,
+    primary key (kind, name)
 );

@@ -69,8 +69,8 @@ package struct WorkerLoad: Sendable {
         package let name: String
         /// Running jobs, slots, and delivered jobs that wait for a slot.
         package let busy, slots, waiting: Int
-        /// Problems of the subsystem's resources, as text. The number and the length are limited.
-        package let notices: [String]
+        /// Problems of the subsystem's resources. The number and the length are limited.
+        package let notices: [SubsystemNotice]
         /// The subsystem's resources, such as open tabs, as text. Limited to the same length.
         package let holdings: String?
         /// What it has done so far. Nil if the worker's release does not report it.
@@ -84,11 +84,11 @@ package struct WorkerLoad: Sendable {
         static let noticeCharactersMax = 200
 
         package init(
-            name: String, busy: Int, slots: Int, waiting: Int, notices: [String] = [], holdings: String? = nil,
+            name: String, busy: Int, slots: Int, waiting: Int, notices: [SubsystemNotice] = [], holdings: String? = nil,
             counters: SubsystemCounters? = nil, stalledSeconds: Int? = nil, waited: Duration? = nil
         ) {
             (self.name, self.busy, self.slots, self.waiting) = (name, busy, slots, waiting)
-            self.notices = notices.prefix(Self.noticesMax).map { String($0.prefix(Self.noticeCharactersMax)) }
+            self.notices = notices.prefix(Self.noticesMax).map { $0.cut(to: Self.noticeCharactersMax) }
             self.holdings = holdings.map { String($0.prefix(Self.noticeCharactersMax)) }
             self.counters = counters
             self.stalledSeconds = stalledSeconds
@@ -106,7 +106,7 @@ package struct WorkerLoad: Sendable {
             let fields = try decoder.container(keyedBy: CodingKeys.self)
             func number(_ key: CodingKeys) throws -> Int? { try fields.decodeIfPresent(Int.self, forKey: key) }
             let (busy, slots, waiting) = try (number(.busy), number(.slots), number(.waiting))
-            let notices = try fields.decodeIfPresent([String].self, forKey: .notices)
+            let notices = try fields.decodeIfPresent([SubsystemNotice].self, forKey: .notices)
             try self.init(
                 name: decoder.codingPath.last?.stringValue ?? "", busy: busy ?? 0, slots: slots ?? 0,
                 waiting: waiting ?? 0, notices: notices ?? [],
@@ -129,7 +129,7 @@ package struct WorkerLoad: Sendable {
         (self.busy, self.subsystems, self.notStopping, self.rates) = (busy, subsystems, notStopping, rates)
     }
 
-    /// `{"api": {"busy": 3, "slots": 20, "waiting": 0, "notices": [], "counters": {…}}}`
+    /// `{"api": {"busy": 3, "slots": 20, "waiting": 0, "notices": [{"kind": "plain", "text": "…"}], "counters": {…}}}`
     var document: String {
         get throws { try PayloadCoding.encode(Dictionary(subsystems.map { ($0.name, $0) }) { first, _ in first }) }
     }

@@ -22,10 +22,10 @@ extension DashboardPages {
 
     private func target(of action: OperatorAction) -> HTML {
         // Only operators see the locks of hidden jobs, and a released lock no longer says whose it was.
-        if action.verb == "release lock", !isOperator, !settings.hiddenTypes.isEmpty { return .concealed }
+        if action.targetKind == .lock, !isOperator, !settings.hiddenTypes.isEmpty { return .concealed }
         if site.parts.contains(where: { $0.hidesTarget?(context, action) == true }) { return .concealed }
         let text: HTML = "\(action.target, max: 260)"
-        return action.verb.hasSuffix("bulk action")
+        return action.targetKind == .bulkAction
             ? "<a href='\(address("/bulk", ["id": action.target]))'>\(text)</a>" : text
     }
 

@@ -39,7 +39,7 @@ extension DashboardPages {
         request.isForPage = true
         let answer = try await request.perform(in: operations)
         let run = answer.run
-        let actions = try await store.actions(on: run.name, atMost: Self.rowsMax).filter { $0.verb.hasSuffix(" run") }
+        let actions = try await store.actions(on: run.name, atMost: Self.rowsMax).filter { $0.targetKind == .run }
         var picture: HTML = ""
         if let details = answer.details, !details.jobs.isEmpty {
             let first: Int? = try number("from", 0...1_000_000)

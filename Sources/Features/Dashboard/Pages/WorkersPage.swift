@@ -46,7 +46,7 @@ extension DashboardPages {
             let notices = access.hides(load.name) ? [] : load.notices.prefix(Self.linesMax)
             return [
                 .link(toType: load.name), .meter(load.busy, of: load.slots), "\(load.waiting)",
-                "\(for: notices, { "<small>\($0, max: 300)</small>" })",
+                "\(for: notices, { "<small>\($0.text, max: 300)</small>" })",
             ]
         }
         let facts: [(name: String, value: String?)] = [
@@ -114,7 +114,7 @@ extension DashboardPages {
         let busy = row.record.load.filter { $0.busy > 0 }.map { "\($0.busy) × \($0.name)" }
         let counts: HTML = "\(busy.isEmpty ? "idle" : busy.joined(separator: ", "), max: 200)"
         // A notice can name a host.
-        let notices = row.notices.filter { !access.hides(String($0.prefix { $0 != ":" })) }
+        let notices: [String] = row.notices.filter { !access.hides($0.subsystem) }.map { "\($0.subsystem): \($0.text)" }
         let notes = isBrief ? [] : ["serves " + row.record.subsystems.joined(separator: ", ")] + notices
         return "\(jobs ?? counts)\(for: notes.prefix(Self.linesMax), { "<small>\($0, max: 300)</small>" })"
     }

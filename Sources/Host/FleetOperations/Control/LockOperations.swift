@@ -31,7 +31,7 @@ package struct ReleaseLock: ChangingOperation {
 
     package init(_ name: String, token: Int64?) { (self.name, self.token) = (name, token) }
 
-    package var change: Change { Change("release lock", on: name) }
+    package var change: Change { Change("release lock", on: name) { $0.targetKind = .lock } }
 
     package func run(in context: OperationContext) async throws -> ChangeSummary {
         if let taken = try await context.store.forceLock(name, token: token) {

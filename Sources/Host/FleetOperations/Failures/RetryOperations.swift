@@ -339,7 +339,7 @@ package struct RetryRun: ChangingOperation {
         (name, self.repeat, self.confirm) = (request.name, request.repeat, confirm)
     }
 
-    package var change: Change { Change("retry run", on: name) }
+    package var change: Change { Change("retry run", on: name) { $0.targetKind = .run } }
 
     package func check(in _: OperationContext) throws { try checkRun(name) }
 

@@ -266,7 +266,7 @@ package struct StartBulkAction: ChangingOperation {
         (self.id, self.limit, self.pastFailures, self.reason) = (id, limit, pastFailures, reason)
     }
 
-    package var change: Change { Change("start bulk action", on: id) }
+    package var change: Change { Change("start bulk action", on: id) { $0.targetKind = .bulkAction } }
 
     package func check(in context: OperationContext) async throws {
         guard limit ?? 1 > 0 else { throw Problem(.unprocessableContent, "'limit' must be at least 1") }
@@ -314,7 +314,7 @@ package struct ContinueBulkAction: ChangingOperation {
 
     package init(_ id: String) { self.id = id }
 
-    package var change: Change { Change("continue bulk action", on: id) }
+    package var change: Change { Change("continue bulk action", on: id) { $0.targetKind = .bulkAction } }
 
     package func check(in context: OperationContext) async throws { _ = try await context.bulkAction(id) }
 
@@ -341,7 +341,7 @@ package struct StopBulkAction: ChangingOperation {
 
     package init(_ id: String) { self.id = id }
 
-    package var change: Change { Change("stop bulk action", on: id) }
+    package var change: Change { Change("stop bulk action", on: id) { $0.targetKind = .bulkAction } }
 
     package func check(in context: OperationContext) async throws { _ = try await context.bulkAction(id) }
 

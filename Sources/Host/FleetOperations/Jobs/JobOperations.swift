@@ -195,7 +195,7 @@ package struct CancelJob: ChangingOperation {
         (subsystem, key, self.reason) = (job.subsystem, job.key, reason)
     }
 
-    package var change: Change { Change("cancel", on: "\(subsystem)/\(key)") }
+    package var change: Change { Change("cancel", on: "\(subsystem)/\(key)") { $0.isCancellation = true } }
     package var changedJob: JobIdentity? { JobIdentity(subsystem: subsystem, key: key) }
 
     package func check(in context: OperationContext) async throws {

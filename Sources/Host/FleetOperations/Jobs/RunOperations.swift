@@ -183,7 +183,7 @@ package struct CancelRun: ChangingOperation {
     /// - Parameter all: whether to cancel clean-up jobs too.
     package init(_ name: String, reason: String, all: Bool) { (self.name, self.reason, self.all) = (name, reason, all) }
 
-    package var change: Change { Change("cancel run", on: name) }
+    package var change: Change { Change("cancel run", on: name) { ($0.targetKind, $0.isCancellation) = (.run, true) } }
 
     package func check(in context: OperationContext) throws {
         try context.require(Self.everyJob)

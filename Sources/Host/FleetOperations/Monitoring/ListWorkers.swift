@@ -60,7 +60,8 @@ package struct WorkerView: Codable, Sendable {
         let worker = row.record
         load = worker.load.reduce(into: [:]) {
             $0[$1.name] = Load(
-                busy: $1.busy, slots: $1.slots, waiting: $1.waiting, notices: access.hides($1.name) ? [] : $1.notices,
+                busy: $1.busy, slots: $1.slots, waiting: $1.waiting,
+                notices: access.hides($1.name) ? [] : $1.notices.map(\.text),
                 holdings: $1.holdings)
         }
         (mode, id, name, host, state, status) = (

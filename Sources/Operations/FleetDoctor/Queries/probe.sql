@@ -107,7 +107,7 @@ select r.rolname::text as name, k.part,
         select from pg_db_role_setting s
         where s.setrole = r.oid and 'synchronous_commit=off' = any (s.setconfig)
           and s.setdatabase in (0, (select oid from pg_database where datname = current_database()))
-    ) as commits_asynchronously
+    ) as commits_asynchronously, r.rolsuper as is_superuser
 from known k
 join pg_roles r on r.oid = k.role
 order by name, part;

@@ -91,7 +91,7 @@ def _dump(kind: Any, value: Any, place: str, depth_max: int) -> Any:
         return json.loads(text)
     except Exception as error:  # Serializers can raise anything.
         binary = [at for at, part in parts if isinstance(part, bytes) and part.decode(errors="ignore").encode() != part]
-        if binary and "utf-8" in str(error):
+        if binary and "utf-8" in str(error):  # Pydantic has one class for all such errors. Only its text has the cause.
             advice = "set ser_json_bytes and val_json_bytes to 'base64' in the model_config of its model"
             raise ValueError(f"{binary[0]} is not UTF-8; {advice}") from error
         raise ValueError(f"{place} cannot be written as JSON: {error}") from error
