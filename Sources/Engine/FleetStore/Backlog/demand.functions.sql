@@ -1,4 +1,5 @@
 -- Tells an autoscaler how many jobs could start if there were more workers. See docs/scaling.md.
+-- These functions count the backlog. `DemandSample` adds the jobs that wait in the broker and inside workers.
 --
 -- A job whose wait is over becomes 'ready' only at the next pick, and there may be no worker to pick. So we count such jobs as well as the
 -- ready ones. These functions do not lock the backlog. Each of their scans follows an index and has a limit.
@@ -48,6 +49,37 @@ begin
     return case when has_limits then (gaia.limit_room(the_subsystem, the_type, the_subject)).room else 1000000 end;
 end $$;
 
+-- The lanes that a worker could pick from now, and those whose limit has opened again.
+create or replace function gaia.startable_lanes(the_subsystem text, at_most integer) returns setof gaia.lane
+language sql stable as $$
+    select lane.* from gaia.open_types(the_subsystem) as open (type), gaia.best_lanes(the_subsystem, open.type, at_most) lane
+    -- Skip jobs that the live workers cannot run, since more of the same workers would not help. Without workers, count all jobs.
+    where gaia.is_served(open.type) and (lane.roots = '{}' or gaia.is_served(open.type, lane.roots))
+       or not exists (select from gaia.worker where state = 'live' and mode = 'push' and the_subsystem = any (subsystems))
+    union all
+    (select * from gaia.lane where subsystem = the_subsystem and opens_at <= now() order by opens_at limit at_most)
+$$;
+
+-- The jobs that wait for a limit which now has room for them. The next pick would make them ready.
+create or replace function gaia.releasable_jobs(the_subsystem text, at_most integer)
+returns table (type text, subject text, ready_at timestamptz)
+language sql stable as $$
+    select type, subject, due.opens_at
+    from (select * from gaia.limit_wait where subsystem = the_subsystem and opens_at <= now() order by opens_at limit at_most) due
+    cross join lateral gaia.limit_of(due.name) rule
+    cross join lateral (
+        select type, subject from gaia.backlog
+        where limit_name = due.name and subsystem = the_subsystem and state = 'limited'
+        order by priority desc
+        limit greatest(0, least(at_most, case when rule.rate is not null then floor(rule.burst) end, rule.concurrency - (
+            select count(*) from (
+                select from gaia.backlog where limit_name = due.name and subsystem = the_subsystem and state in ('ready', 'taken')
+                limit coalesce(rule.concurrency, 0)) released)))
+    ) entry
+    where rule.closed_until is null
+    limit at_most
+$$;
+
 -- Counts the jobs of a backlog that can start within the limits of their types and subjects. `since` is when the oldest became ready.
 create or replace function gaia.backlog_demand(
     target gaia.subsystem, has_limits boolean, count_max integer, out jobs bigint, out since timestamptz)
@@ -56,13 +88,12 @@ declare
     -- We read fewer rows if there are limits, because looking up a subject's limit costs much more than counting a job.
     sample_max constant integer := case when has_limits then 2000 else 10000 end;
 begin
+    if count_max <= 0 or not exists (select from gaia.backlog_clock where subsystem = target.name) then
+        jobs := 0;
+        return;
+    end if;
     with lanes as materialized (
-        select lane from gaia.open_types(target.name) as open (type), gaia.best_lanes(target.name, open.type, sample_max) lane
-        -- Skip jobs that the live workers cannot run, since more of the same workers would not help. Without workers, count all jobs.
-        where gaia.is_served(open.type) and (lane.roots = '{}' or gaia.is_served(open.type, lane.roots))
-           or not exists (select from gaia.worker where state = 'live' and mode = 'push' and target.name = any (subsystems))
-        union all
-        (select lane from gaia.lane where subsystem = target.name and opens_at <= now() order by opens_at limit sample_max)
+        select lane from gaia.startable_lanes(target.name, sample_max) lane
     ), in_lanes as (
         -- We read no more jobs of a lane than its limits allow. Otherwise many jobs that wait for one limit could fill the whole count.
         select entry.*
@@ -77,28 +108,12 @@ begin
             limit type_room
         ) entry
         limit count_max
-    ), releasable as (
-        -- Find the jobs that wait for a limit which now has room for them. The next pick would make them ready.
-        select type, subject, due.opens_at
-        from (select * from gaia.limit_wait where subsystem = target.name and opens_at <= now() order by opens_at limit sample_max) due
-        cross join lateral gaia.limit_of(due.name) rule
-        cross join lateral (
-            select type, subject from gaia.backlog
-            where limit_name = due.name and subsystem = target.name and state = 'limited'
-            order by priority desc
-            limit greatest(0, least(sample_max, case when rule.rate is not null then floor(rule.burst) end, rule.concurrency - (
-                select count(*) from (
-                    select from gaia.backlog where limit_name = due.name and subsystem = target.name and state in ('ready', 'taken')
-                    limit coalesce(rule.concurrency, 0)) released)))
-        ) entry
-        where rule.closed_until is null
-        limit sample_max
     ), counted as materialized (
         select type, subject, count(*) as jobs, min(ready_at) as since
         from (
             select * from in_lanes
             union all
-            select * from releasable
+            select * from gaia.releasable_jobs(target.name, sample_max)
             union all
             (select type, subject, not_before from gaia.backlog
                 where subsystem = target.name and state = 'away' and not_before <= now() order by not_before limit sample_max)
@@ -118,61 +133,6 @@ begin
             (select sum(starts) from (select least(sum(starts), min(subject_room)) as starts from allowed group by subject) subjects)), 0),
         (select min(allowed.since) from allowed where starts > 0)
     into jobs, since;
-end $$;
-
--- Counts a subsystem's running jobs, and its jobs that could start, whether they wait in the backlog, in the broker or inside workers.
--- `messages` and `consumers` are the broker's counts for the subsystem's queue, or null if the broker does not answer.
-create or replace function gaia.measure_demand(
-    target gaia.subsystem, messages bigint, consumers bigint, count_max integer,
-    out ready bigint, out running bigint, out oldest_seconds double precision)
-language plpgsql as $$
-declare
-    has_limits constant boolean := gaia.has_limits(target.name);
-    room constant integer := least(count_max, gaia.start_room(target.name, null, null, has_limits));
-    -- We cannot see the types of the messages in the broker. So we cap their count at the sum of what each type's limit allows. Null, for
-    -- no cap, if the subsystem has no registered types.
-    types_room constant bigint := (
-        select sum(gaia.start_room(target.name, name, null, has_limits)) from gaia.job_type where split_part(name, '.', 1) = target.name);
-    held record;
-    seen gaia.queue_wait;
-    unreported bigint;
-    queued_since timestamptz;
-    stored_jobs bigint := 0;
-    stored_since timestamptz;
-begin
-    -- A worker's report on a subsystem also counts slots as busy that are only reserved for a pick. So we cap it at `worker.busy`.
-    select coalesce(sum(least(coalesce((report -> 'busy')::bigint, 0), worker.busy)), 0) as busy,
-        coalesce(sum((report -> 'waiting')::bigint), 0) as waiting, now() - gaia.from_ms(max((report -> 'waited_ms')::bigint)) as since,
-        min(case when report is null then '-infinity' else renewed_at end) as reported_at
-    into held
-    from gaia.worker, jsonb_extract_path(worker.load, target.name) report
-    where state <> 'gone' and mode = 'push' and target.name = any (subsystems);
-    running := greatest(held.busy, (select count(*) from gaia.taken_jobs(target.name, count_max)));
-
-    select * into seen from gaia.queue_wait where subsystem = target.name;
-    unreported := seen.messages - messages - greatest(0, held.busy + held.waiting - seen.held);
-    seen.fell_at := coalesce(seen.fell_at, now());
-    if unreported > 0 and held.reported_at < seen.fell_at and now() - seen.fell_at between '0' and '10 seconds'
-        and not gaia.uses_backlog(target.name) then
-        -- Messages have left the queue, but the workers have not reported them yet. We still count them. Otherwise a scaler would stop
-        -- the workers that it has just started.
-        messages := messages + unreported;
-        update gaia.queue_wait set fell_at = seen.fell_at where subsystem = target.name returning since into queued_since;
-    elsif messages > 0 then
-        -- The broker does not tell us how old its messages are. Workers hold the oldest ones, so we use the age that they report. If the
-        -- queue has no consumers, we keep our last estimate.
-        queued_since := least(now(), held.since, case consumers when 0 then seen.since end);
-        insert into gaia.queue_wait values (target.name, queued_since, messages, held.busy + held.waiting)
-        on conflict (subsystem) do update set since = excluded.since, messages = excluded.messages, held = excluded.held, fell_at = null;
-    elsif messages = 0 then
-        delete from gaia.queue_wait where subsystem = target.name;
-    end if;
-    if room > 0 and exists (select from gaia.backlog_clock where subsystem = target.name) then
-        select * into stored_jobs, stored_since from gaia.backlog_demand(target, has_limits, room);
-    end if;
-    ready := least(room, greatest(stored_jobs, least(types_room, stored_jobs + coalesce(messages, 0) + held.waiting)));
-    oldest_seconds := case when ready = 0 then 0
-        else greatest(0, date_part('epoch', now() - least(stored_since, queued_since, held.since))) end;
 end $$;
 
 -- The slots and jobs of each remote worker by subsystem, which other workers report in `load`. Its subsystems share its slots, so each

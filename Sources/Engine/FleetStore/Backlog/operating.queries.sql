@@ -191,23 +191,6 @@ cross join lateral (
       and gaia.is_served(open.type, best_lanes.roots)
 ) lanes;
 
--- name: measureDemand :optional
--- returns: Demand
--- null: @messages, @consumers
--- Counts a subsystem's ready and running jobs, workers and slots. Returns no row if its jobs wait in a broker that does not answer.
--- @messages and @consumers are those of its queue, or null if they are unknown. Each count stops at @count_max.
-select name as subsystem, demand.*, serving.*
-from gaia.subsystem, gaia.measure_demand(subsystem, @messages::int8, @consumers::int8, @count_max::int4) demand, (
-    select count(*) as workers, coalesce(sum(slots), 0)::int8 as slots
-    from (
-        select (load -> @subsystem::text -> 'slots')::int8 as slots from gaia.worker
-        where state <> 'gone' and mode = 'push' and @subsystem = any (subsystems)
-        union all
-        select slots from gaia.remote_load where subsystem = @subsystem
-    ) workers
-) serving
-where name = @subsystem and (@messages is not null or gaia.uses_backlog(name));
-
 -- name: limitList :many
 -- returns: LimitRecord
 -- null: rate, burst, concurrency, warning, closed_until, reason

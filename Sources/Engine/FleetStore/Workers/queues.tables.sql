@@ -18,7 +18,7 @@ create table gaia.queue (
     lost_jobs bigint not null default 0
 );
 
--- The leader's last measurement of each subsystem's queue, for autoscaling. An empty queue has no row. See gaia.measure_demand.
+-- The leader's last measurement of each subsystem's queue, for autoscaling. An empty queue has no row. See `DemandSample`.
 create table gaia.queue_wait (
     subsystem text primary key,
     -- Since when the oldest message has waited.
