@@ -20,7 +20,7 @@ package struct BulkAction: Sendable {
     package let states, leftAlone: [String: Int]
     package let examples: [String: [String]]
     package let isCut, continues: Bool
-    package let jobs, longerSubjects, downstream, changed, skipped, failures, waves: Int
+    package let jobs, longerSubjects, downstream, changed, skipped, passed, failures, waves: Int
     /// As `SUBSYSTEM/KEY`.
     package let wave: [String]
     package let failedJob: String?
@@ -147,7 +147,7 @@ extension FleetStore {
                 if action.state == .counting {
                     try await countFurther(action)
                     hasMore = true
-                } else if try await pool.execute(SQL.bulkAdvance(id: action.id, term: term)) {
+                } else if try await advance(action, term: term) {
                     hasMore = true
                 }
             } catch  where DatabaseFault.isLocal(error) {
@@ -157,5 +157,23 @@ extension FleetStore {
         }
         if let fault { throw fault }
         return (!actions.isEmpty, hasMore)
+    }
+
+    /// Only the last statement writes. It checks the term, and that the action is still as we have read it.
+    ///
+    /// - Returns: whether it handled any job.
+    private func advance(_ action: BulkAction, term: Int64) async throws -> Bool {
+        var wave: [RetriedJob] = []
+        if !action.wave.isEmpty { wave = try await pool.execute(SQL.bulkWave(wave: action.wave)) }
+        let progress = BulkProgress(
+            verb: action.verb, continues: action.continues, jobs: action.jobs, changed: action.changed,
+            skipped: action.skipped,
+            passed: action.passed)
+        let step = progress.step(after: wave)
+        return try await pool.execute(
+            SQL.bulkAdvance(
+                id: action.id, term: term, asOf: action.changedAt, state: step.state.rawValue, busy: step.busy,
+                passed: step.passed,
+                failed: step.failed, batchSize: step.batchSize))
     }
 }

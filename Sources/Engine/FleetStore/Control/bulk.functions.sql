@@ -6,7 +6,7 @@
 --        abandoned       failed ──────┘
 --
 -- Counting stores the matches in gaia.bulk_job. The leader deletes each row in the transaction that acts on its job. So an action
--- reaches only the jobs that it has counted, and each at most once.
+-- reaches only the jobs that it has counted, and each at most once. `BulkProgress` decides when the next batch starts, and its size.
 
 -- Merges a patch into a payload: {"a":1,"b":2} with the patch {"b":3} gives {"a":1,"b":3}. We format the result as `RawJSON` does.
 -- Returns null if there is no patch, or if PostgreSQL cannot read the payload or the patch.
@@ -142,143 +142,128 @@ begin
     where id = bulk.id;
 end $$;
 
--- A bulk retry runs its jobs in growing batches (waves), to test whether the cause of their failure is fixed. This rates one retried job:
--- 'passed', 'failed', 'busy' (too early to tell), or 'unknown' (the job tells us nothing about the cause).
-create or replace function gaia.wave_verdict(bulk gaia.bulk_action, job gaia.job) returns text
-language sql stable as $$
-    select case
-        when job.state = 'succeeded' then 'passed'
-        when job.state = 'cancelled' then 'unknown'
-        when job.finished_at is not null then 'failed'
-        -- An attempt has failed. If no retried job has passed yet, we conclude that the cause is not fixed. Otherwise it can be bad luck,
-        -- so we wait for the job's next attempt, unless the action continues after failures anyway.
-        when job.state = 'retrying' and (bulk.passed = 0 or bulk.continues) then 'failed'
-        -- The job's group is blocked, perhaps by a failed job that we retry only in a later batch. So this batch must not wait for it.
-        when job.state = 'queued' and job.group_name is not null and gaia.progress_of(job.subsystem, job.key) = 'stopped' then 'unknown'
-        -- A job can wait for days in a step or for other jobs, and must not hold up the next batch. So we rate a waiting job as 'passed'
-        -- a minute after its retry, or at once if it will sleep for more than a minute.
-        when job.state = 'scheduled' and (
-            select wait = 'sleeping' and job.not_before > now() + '1 minute'
-                or wait is not null and job.retried_at < now() - interval '1 minute'
-            from gaia.wait_of(job.subsystem, job.key, job.waits_for) wait) then 'passed'
-        else 'busy' end
-$$;
-
--- Works on the next batch of a running bulk action, and returns whether it handled any job. A retry starts a batch only when the previous
--- one has ended. We leave locked jobs to a later call. A retry must also lock the dependents that were cancelled because of its jobs.
--- If it cannot get one of those locks in time, we leave the whole batch to a later call.
-create or replace function gaia.bulk_advance(the_id text, the_term bigint) returns boolean
-language plpgsql set lock_timeout = '200ms' as $$
-declare
-    batch_max constant integer := 625;
-    bulk gaia.bulk_action;
-    previous gaia.bulk_action;
-    counted record;
-    stored gaia.job;
-    room integer;
-    failed text[];
-    compensated text[];
-    has_advanced boolean := false;
-    subsystems text[] := '{}';
-    keys text[] := '{}';
-    payloads text[] := '{}';
-    -- Groups that have a locked job, as SUBSYSTEM/GROUP. We postpone their other jobs too, to keep each group in order.
-    held text[] := '{}';
+-- After a failover or a restore, a job that looks discarded may already have run again. So we stop a retry that was created earlier.
+-- Returns whether it has stopped the action. The caller must have locked it.
+create or replace function gaia.bulk_stop_outdated(bulk gaia.bulk_action) returns boolean
+language plpgsql as $$
 begin
-    select * into bulk from gaia.bulk_action
-    where id = the_id and state in ('running', 'failed') and exists (select from gaia.leader where term = the_term)
-    for update skip locked;
-    if not found then
-        return false;
-    end if;
-    previous := bulk;
-    -- After a failover or a restore, a job that looks discarded may already have run again. So we stop a retry that was created earlier.
     -- The leader may not have noticed such an event yet. Only then is gaia.may_have_ended true for the largest possible token.
     if bulk.verb = 'retry' and (gaia.may_have_ended(~(1::bigint << 63))
         or exists (select from gaia.timeline where cause in ('failover', 'restore') and noticed_at > bulk.created_at)) then
         update gaia.bulk_action set state = 'stopped', changed_at = now() where id = bulk.id;
         insert into gaia.operator_action (actor, verb, target, outcome)
         values ('dispatcher', 'stop bulk action', bulk.id, 'Stopped after a failover or a restore. Its other jobs may have run already.');
-        return false;
-    elsif bulk.state = 'failed' then
-        return false;
+        return true;
     end if;
-    with judged as materialized (
-        select name, number, gaia.wave_verdict(previous, job) as verdict
-        from unnest(previous.wave) with ordinality member (name, number), gaia.job_named(name) job
-    )
-    select coalesce(array_agg(name order by number) filter (where verdict = 'busy'), '{}'),
-        array_agg(name order by number) filter (where verdict = 'failed'), bulk.passed + count(*) filter (where verdict = 'passed')
-    into bulk.wave, failed, bulk.passed from judged;
-    if failed is not null then
-        bulk.failures := bulk.failures + cardinality(failed);
-        bulk.failed_job := failed[1];
-        bulk.state := case when bulk.continues then 'running' else 'failed' end;
-    end if;
+    return false;
+end $$;
 
-    if bulk.state = 'running' and bulk.wave = '{}' then
-        -- Choose the size of the next batch. The batches of a retry grow as its jobs pass: 1, 5, 25 and so on.
-        room := least(batch_max, bulk.jobs - bulk.changed - bulk.skipped,
-            case when bulk.verb = 'retry' then 1 + 4 * case when bulk.continues then bulk.changed else bulk.passed end end);
-        compensated := array(select job from gaia.compensated(array(
-            select subsystem || '/' || key from gaia.bulk_job where action = bulk.id and bulk.verb = 'retry'
-            order by place, subsystem, key limit 4 * batch_max), '{}'));
-        for counted in select * from gaia.bulk_job where action = bulk.id order by place, subsystem, key limit 4 * batch_max loop
-            exit when cardinality(keys) = room or bulk.changed + bulk.skipped = bulk.jobs;
-            select * into stored from gaia.job where subsystem = counted.subsystem and key = counted.key for no key update skip locked;
-            if not found then
-                select * into stored from gaia.job where subsystem = counted.subsystem and key = counted.key;
-                if found then
-                    held := held || (stored.subsystem || '/' || stored.group_name);
-                    continue;
-                end if;
-            end if;
-            continue when stored.subsystem || '/' || stored.group_name = any (held);
-            if coalesce(stored.retried_at, stored.created_at) is distinct from counted.since
-                -- The operator has confirmed the end of the wait that we counted, and not of a later sleep or retry.
-                or bulk.verb = 'run' and gaia.bulk_place(bulk.verb, stored) <> counted.place
-                or gaia.bulk_objection(bulk, stored, compensated) is not null then
-                bulk.skipped := bulk.skipped + 1;
-            else
-                if bulk.verb = 'cancel' and not gaia.cancel_at_once(stored.subsystem, stored.key, bulk.reason, is_decision => true) then
-                    held := held || (stored.subsystem || '/' || stored.group_name);
-                    continue;
-                elsif bulk.verb = 'drop' then
-                    perform gaia.drop_jobs(array[stored.subsystem], array[stored.key]);
-                elsif bulk.verb = 'run' then
-                    perform gaia.run_now(stored.subsystem, stored.key);
-                end if;
-                bulk.changed := bulk.changed + 1;
-                subsystems := subsystems || stored.subsystem;
-                keys := keys || stored.key;
-                payloads := payloads || gaia.patched(stored.payload, bulk.patch);
-            end if;
-            delete from gaia.bulk_job
-            where action = bulk.id and place = counted.place and subsystem = counted.subsystem and key = counted.key;
-            has_advanced := true;
-        end loop;
-        -- The loop has found no row, so no job is left.
+-- Retries the locked jobs of a batch. Returns the action with these jobs as its wave. A null in `payloads` keeps the job's payload.
+create or replace function gaia.bulk_retry(inout bulk gaia.bulk_action, subsystems text[], keys text[], payloads text[])
+language plpgsql as $$
+begin
+    perform gaia.run_again(subsystems, keys, false, '{}', 'run again by an operator, with the bulk action ' || bulk.id, payloads);
+    update gaia.job set sender = bulk.sender
+    where bulk.sender is not null and (subsystem, key) in (select * from unnest(subsystems, keys));
+    bulk.wave := array(select subsystem || '/' || key from unnest(subsystems, keys) retried (subsystem, key));
+    bulk.waves := bulk.waves + 1;
+end $$;
+
+-- Acts on the next `batch_size` jobs of an action, and returns the action with its new counts. We leave locked jobs to a later call.
+create or replace function gaia.bulk_batch(inout bulk gaia.bulk_action, batch_size integer)
+language plpgsql as $$
+declare
+    -- Some jobs are locked or must be skipped. So we look at more jobs than the largest batch has.
+    rows_max constant integer := 2500;
+    compensated constant text[] := array(select job from gaia.compensated(array(
+        select subsystem || '/' || key from gaia.bulk_job where action = bulk.id and bulk.verb = 'retry'
+        order by place, subsystem, key limit rows_max), '{}'));
+    counted record;
+    stored gaia.job;
+    subsystems text[] := '{}';
+    keys text[] := '{}';
+    payloads text[] := '{}';
+    -- Groups that have a locked job, as SUBSYSTEM/GROUP. We postpone their other jobs too, to keep each group in order.
+    held text[] := '{}';
+begin
+    for counted in select * from gaia.bulk_job where action = bulk.id order by place, subsystem, key limit rows_max loop
+        exit when cardinality(keys) = batch_size or bulk.changed + bulk.skipped = bulk.jobs;
+        select * into stored from gaia.job where subsystem = counted.subsystem and key = counted.key for no key update skip locked;
         if not found then
-            bulk.state := 'done';
+            select * into stored from gaia.job where subsystem = counted.subsystem and key = counted.key;
+            if found then
+                held := held || (stored.subsystem || '/' || stored.group_name);
+                continue;
+            end if;
         end if;
-        if bulk.verb = 'retry' and keys <> '{}' then
-            perform gaia.run_again(subsystems, keys, false, '{}', 'run again by an operator, with the bulk action ' || bulk.id, payloads);
-            update gaia.job set sender = bulk.sender
-            where bulk.sender is not null and (subsystem, key) in (select * from unnest(subsystems, keys));
-            bulk.wave := array(select subsystem || '/' || key from unnest(subsystems, keys) retried (subsystem, key));
-            bulk.waves := bulk.waves + 1;
-        elsif bulk.changed + bulk.skipped = bulk.jobs then
-            bulk.state := 'done';
+        continue when stored.subsystem || '/' || stored.group_name = any (held);
+        if coalesce(stored.retried_at, stored.created_at) is distinct from counted.since
+            -- The operator has confirmed the end of the wait that we counted, and not of a later sleep or retry.
+            or bulk.verb = 'run' and gaia.bulk_place(bulk.verb, stored) <> counted.place
+            or gaia.bulk_objection(bulk, stored, compensated) is not null then
+            bulk.skipped := bulk.skipped + 1;
+        else
+            if bulk.verb = 'cancel' and not gaia.cancel_at_once(stored.subsystem, stored.key, bulk.reason, is_decision => true) then
+                held := held || (stored.subsystem || '/' || stored.group_name);
+                continue;
+            elsif bulk.verb = 'drop' then
+                perform gaia.drop_jobs(array[stored.subsystem], array[stored.key]);
+            elsif bulk.verb = 'run' then
+                perform gaia.run_now(stored.subsystem, stored.key);
+            end if;
+            bulk.changed := bulk.changed + 1;
+            subsystems := subsystems || stored.subsystem;
+            keys := keys || stored.key;
+            payloads := payloads || gaia.patched(stored.payload, bulk.patch);
         end if;
+        delete from gaia.bulk_job where action = bulk.id and place = counted.place and subsystem = counted.subsystem and key = counted.key;
+    end loop;
+    -- If the loop has found no row, no job is left.
+    if not found then
+        bulk.state := 'done';
+    elsif bulk.verb = 'retry' and keys <> '{}' then
+        bulk := gaia.bulk_retry(bulk, subsystems, keys, payloads);
+    elsif bulk.changed + bulk.skipped = bulk.jobs then
+        bulk.state := 'done';
     end if;
-    if bulk is not distinct from previous then
+end $$;
+
+-- Carries out a `BulkProgress.Step`: stores how the jobs of the wave have fared, and works on the next batch unless `batch_size` is null.
+-- Returns whether it handled any job. The leader has decided without a lock, so we do nothing if the action has changed since `as_of`.
+-- A retry must also lock the dependents that were cancelled because of its jobs. If it cannot get one of those locks in time, we leave
+-- the whole step to a later call.
+create or replace function gaia.bulk_advance(
+    the_id text, the_term bigint, as_of timestamptz, next_state text, busy_jobs text[], passed_count integer, failed_jobs text[],
+    batch_size integer) returns boolean
+language plpgsql set lock_timeout = '200ms' as $$
+declare
+    bulk gaia.bulk_action;
+    previous gaia.bulk_action;
+begin
+    select * into previous from gaia.bulk_action
+    where id = the_id and state = 'running' and changed_at = as_of and exists (select from gaia.leader where term = the_term)
+    for update skip locked;
+    if not found then
+        return false;
+    elsif gaia.bulk_stop_outdated(previous) then
         return false;
     end if;
-    update gaia.bulk_action
-    set state = bulk.state, changed = bulk.changed, skipped = bulk.skipped, passed = bulk.passed, failures = bulk.failures,
-        failed_job = bulk.failed_job, waves = bulk.waves, wave = bulk.wave, changed_at = now()
-    where id = bulk.id;
-    return has_advanced;
+    bulk := previous;
+    bulk.state := next_state;
+    bulk.wave := busy_jobs;
+    bulk.passed := bulk.passed + passed_count;
+    bulk.failures := bulk.failures + cardinality(failed_jobs);
+    bulk.failed_job := coalesce(failed_jobs[1], bulk.failed_job);
+    if batch_size is not null then
+        bulk := gaia.bulk_batch(bulk, batch_size);
+    end if;
+    if bulk is distinct from previous then
+        update gaia.bulk_action
+        set state = bulk.state, changed = bulk.changed, skipped = bulk.skipped, passed = bulk.passed, failures = bulk.failures,
+            failed_job = bulk.failed_job, waves = bulk.waves, wave = bulk.wave, changed_at = now()
+        where id = bulk.id;
+    end if;
+    return bulk.changed + bulk.skipped > previous.changed + previous.skipped;
 exception when lock_not_available then
     return false;
 end $$;
@@ -298,10 +283,12 @@ begin
     update gaia.bulk_action set state = case state when 'failed' then 'stopped' else 'abandoned' end
     where has_rows and (state in ('counting', 'ready') and changed_at < now() - interval '1 hour'
         or state = 'failed' and changed_at < now() - interval '7 days');
-    -- An operator must not continue a failed retry from before a failover or a restore. gaia.bulk_advance stops it, and logs why.
-    perform gaia.bulk_advance(id, the_term) from gaia.bulk_action
-    where has_rows and state = 'failed'
-      and created_at < (select max(noticed_at) from gaia.timeline where cause in ('failover', 'restore'));
+    -- An operator must not continue a failed retry from before a failover or a restore.
+    perform gaia.bulk_stop_outdated(outdated) from unnest(array(
+        select bulk_action from gaia.bulk_action
+        where has_rows and state = 'failed'
+          and created_at < (select max(noticed_at) from gaia.timeline where cause in ('failover', 'restore'))
+        for update skip locked)) outdated;
     select id into ended from gaia.bulk_action where has_rows and state in ('done', 'stopped', 'abandoned') limit 1;
     if not found then
         return false;

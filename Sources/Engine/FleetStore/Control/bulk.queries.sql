@@ -52,7 +52,7 @@ returning case when rest <> before then pg_notify('gaia_control', '')::text end 
 -- name: bulkShow :optional
 -- returns: BulkAction
 select id, actor, created_at, changed_at, verb, state, filter, types, states, left_alone, examples, is_cut, continues, jobs,
-    longer_subjects, downstream, changed, skipped, failures, waves, wave, failed_job, unread, reading, search_cursor, cutoff
+    longer_subjects, downstream, changed, skipped, passed, failures, waves, wave, failed_job, unread, reading, search_cursor, cutoff
 from gaia.bulk_action where id = @id and state <> 'abandoned';
 
 -- name: bulkList :many
@@ -60,7 +60,7 @@ from gaia.bulk_action where id = @id and state <> 'abandoned';
 -- null: filter, failed_job, reading
 -- Lists the bulk actions that are running or have failed, and then the most recent ones that have ended.
 select id, actor, created_at, changed_at, verb, state, filter, types, states, left_alone, examples, is_cut, continues, jobs,
-    longer_subjects, downstream, changed, skipped, failures, waves, wave, failed_job, unread, reading, search_cursor, cutoff
+    longer_subjects, downstream, changed, skipped, passed, failures, waves, wave, failed_job, unread, reading, search_cursor, cutoff
 from (
     (select * from gaia.bulk_action where has_rows and state in ('running', 'failed') order by state desc, created_at desc limit @open_max)
     union all
@@ -71,7 +71,7 @@ from (
 -- returns: BulkAction
 -- Lists the bulk actions that the leader must work on. The order is random, so that the limit does not always leave out the same ones.
 select id, actor, created_at, changed_at, verb, state, filter, types, states, left_alone, examples, is_cut, continues, jobs,
-    longer_subjects, downstream, changed, skipped, failures, waves, wave, failed_job, unread, reading, search_cursor, cutoff
+    longer_subjects, downstream, changed, skipped, passed, failures, waves, wave, failed_job, unread, reading, search_cursor, cutoff
 from gaia.bulk_action where has_rows and state in ('counting', 'running') order by random() limit @at_most;
 
 -- name: bulkLock :count
@@ -96,8 +96,23 @@ update gaia.bulk_action set state = 'stopped', changed_at = now() where id = @id
 -- null: @next_cursor
 select gaia.bulk_count(@id, @cursor, @next_cursor, @subsystems, @keys);
 
+-- name: bulkWave :many
+-- returns: RetriedJob
+-- null: retried_at, sleeps_until
+-- Reads the jobs of a wave, which are given as SUBSYSTEM/KEY. A job that is no longer in the ledger has no row.
+select name, job.state, now() as now, job.retried_at, wait is not null as is_waiting,
+    case when wait = 'sleeping' then job.not_before end as sleeps_until,
+    case when job.state = 'queued' and job.group_name is not null then gaia.progress_of(job.subsystem, job.key) end
+        is not distinct from 'stopped' as is_group_blocked
+from unnest(@wave::text[]) with ordinality member (name, number), gaia.job_named(name) job,
+    lateral (select case when job.state = 'scheduled' then gaia.wait_of(job.subsystem, job.key, job.waits_for) end offset 0) waiting (wait)
+order by number;
+
 -- name: bulkAdvance :one
-select gaia.bulk_advance(@id, @term);
+-- null: @batch_size
+select gaia.bulk_advance(
+    the_id => @id, the_term => @term, as_of => @as_of::text::timestamptz, next_state => @state, busy_jobs => @busy,
+    passed_count => @passed, failed_jobs => @failed, batch_size => @batch_size);
 
 -- name: bulkTidy :one
 select gaia.bulk_tidy(@term);

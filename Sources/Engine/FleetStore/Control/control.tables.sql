@@ -89,7 +89,7 @@ create table gaia.bulk_action (
     -- If true, a bulk retry continues even when retried jobs fail again.
     continues boolean not null default false,
     -- A retry runs its jobs in growing batches, and `waves` counts these batches. `passed` and `failures` count the retried jobs that
-    -- gaia.wave_verdict has rated as 'passed' and as 'failed'. `failed_job` names one of the latest failures, as SUBSYSTEM/KEY.
+    -- `BulkProgress` has rated as passed and as failed. `failed_job` names one of the latest failures, as SUBSYSTEM/KEY.
     passed bigint not null default 0,
     failures bigint not null default 0,
     failed_job text,
