@@ -32,13 +32,27 @@ extension FleetStore {
     /// - Parameter stepsMax: if a job has more steps, they are all left out.
     package func spans(of jobs: [JobIdentity], stepsMax: Int) async throws -> [[TimeSpan]] {
         var spans: [[TimeSpan]] = Array(repeating: [], count: jobs.count)
-        let query = SQL.jobSpans(subsystems: jobs.map(\.subsystem), keys: jobs.map(\.key), stepsMax: Int64(stepsMax))
-        for row in try await pool.execute(query) {
-            let span = TimeSpan(
-                kind: try TimeSpan.Kind(stored: row.kind), name: row.name, step: row.step, state: row.state,
-                start: row.began, end: row.ended)
-            spans[Int(row.position)].append(span)
-        }
+        let query = SQL.jobTimelines(
+            stepsMax: Int64(stepsMax), subsystems: jobs.map(\.subsystem), keys: jobs.map(\.key))
+        for row in try await pool.execute(query) { spans[Int(row.position)] = try JobTimeline(row).spans }
         return spans
+    }
+}
+
+extension JobTimeline {
+    fileprivate init(_ row: SQL.JobTimelinesRow) throws {
+        self.init(
+            state: try JobState(stored: row.state), now: row.now.microsecondsSinceUnixEpoch,
+            createdAt: row.createdAt.microsecondsSinceUnixEpoch)
+        (attempt, release) = (row.attempt, row.release)
+        (hasBegun, lacksWaits) = (row.hasBegun, row.lacksWaits)
+        dueAt = row.dueAt?.microsecondsSinceUnixEpoch
+        queuedAt = row.queuedAt?.microsecondsSinceUnixEpoch
+        startedAt = row.startedAt?.microsecondsSinceUnixEpoch
+        claimedAt = row.claimedAt?.microsecondsSinceUnixEpoch
+        retriedAt = row.retriedAt?.microsecondsSinceUnixEpoch
+        finishedAt = row.finishedAt?.microsecondsSinceUnixEpoch
+        errors = try PayloadCoding.decode([Failure].self, from: Array(row.errors.utf8))
+        steps = try PayloadCoding.decode([Step].self, from: Array(row.steps.utf8))
     }
 }

@@ -121,59 +121,21 @@ left join lateral (
 ) awaited on job.state = 'running'
 left join gaia.lock on lock.name = awaited.name;
 
--- name: jobSpans :many
--- null: name, step
--- Says what the given jobs did from when to when: see `TimeSpan`. We leave out each span whose start or end the ledger does not know.
--- The steps of a job are read only if it has at most @steps_max.
-select position - 1 as position, kind, name, step, span.state, date_part('epoch', began) as began, date_part('epoch', ended) as ended
-from unnest(@subsystems::text[], @keys::text[]) with ordinality as given (subsystem, key, position),
-    gaia.job_by_key(given.subsystem, given.key) job,
-lateral (
-    with step as materialized (
-        select number, name, kind, state, token, started_at, finished_at from gaia.steps_of(job.subsystem, job.key)
-        where job.steps between 1 and @steps_max::int8
-    ), error as materialized (
-        select *, lead(kind) over (order by at) as next_kind
+-- name: jobTimelines :many
+-- null: release, due_at, queued_at, started_at, claimed_at, retried_at, finished_at
+-- Reads what `JobTimeline` needs of the given jobs. The steps of a job are read only if it has at most @steps_max.
+select position - 1 as position, now() as now, job.state, attempt, release, gaia.has_begun(job) as has_begun, created_at, due_at,
+    nullif(queued_at, '-infinity') as queued_at, started_at, claimed_at, retried_at, finished_at,
+    waited_token is not null and steps > @steps_max::int8 as lacks_waits,
+    (select coalesce(json_agg(failure order by ended), '[]') from (
+        select kind, code, attempt, release, gaia.microseconds(claimed_at) as began, gaia.microseconds(at) as ended
         from jsonb_to_recordset(job.errors) as error (
-            kind text, code text, attempt integer, release text, claimed_at timestamptz, at timestamptz)
-    ), claim as materialized (
-        -- We know the first claim, the last one, and each that ended with an error. The others ended in a wait, a snooze or a drain.
-        select job.started_at as at union select job.claimed_at union select claimed_at from error
-    ), timing as (
-        select coalesce(job.finished_at, now()) as last, case when gaia.has_begun(job) then job.started_at end as started,
-            case when gaia.has_begun(job) then nullif(job.queued_at, '-infinity')
-                when job.state = 'queued' then greatest(job.created_at, job.retried_at, job.due_at) end as ready
-    )
-    select 'waiting', null, null::integer, '', greatest(job.created_at, job.retried_at), coalesce(ready, started, last) from timing
-    union all
-    select 'queued', null, null, '', ready, coalesce(started, last) from timing
-    union all
-    -- If the job has waited in a step, only its steps tell when it ran again after an error.
-    select 'retrying', null, null, '', at, least(
-        last, (select min(claim.at) from claim where claim.at >= error.at), (select min(started_at) from step where started_at >= error.at))
-    from error, timing
-    where kind in ('transient', 'throttled') and next_kind is distinct from 'retried'
-      and (job.waited_token is null or job.steps <= @steps_max)
-    union all
-    select case kind when 'cancelled' then 'running' else 'failed' end, concat('Attempt ', attempt, ', release ' || release), null, code,
-        claimed_at, at
-    from error
-    union all
-    -- An attempt without an error still runs, has succeeded, or has run at least until it began to wait in a step. A wait belongs
-    -- to the last attempt if it began after that claim, and to the first one if it has the first token.
-    select 'running', 'Attempt' || case when is_open then concat(' ', job.attempt, ', release ' || job.release) else '' end, null,
-        case when is_open then job.state::text else 'waited' end, at,
-        case when is_open then last
-            else (select min(started_at) from step where kind <> 'step' and started_at >= at and (at = job.claimed_at or token = 1)) end
-    from claim, timing, lateral (select at = job.claimed_at and job.state in ('running', 'succeeded') as is_open) attempt
-    where not exists (select from error where error.claimed_at = claim.at)
-    union all
-    select case when kind <> 'step' then 'waiting' when state = 'failed' then 'failed' else 'running' end, name, number, state, started_at,
-        coalesce(finished_at, case when state = 'waiting' or job.state = 'running' then last else started_at end)
-    from step, timing
-) span (kind, name, step, state, began, ended)
-where ended > began or ended = began and name is not null
-order by position, began, step;
+            kind text, code text, attempt integer, release text, claimed_at timestamptz, at timestamptz)) failure) as errors,
+    (select coalesce(json_agg(step), '[]') from (
+        select number, name, kind, state, token, gaia.microseconds(started_at) as began, gaia.microseconds(finished_at) as ended
+        from gaia.steps_of(job.subsystem, job.key) where job.steps between 1 and @steps_max::int8) step) as steps
+from unnest(@subsystems::text[], @keys::text[]) with ordinality as given (subsystem, key, position),
+    gaia.job_by_key(given.subsystem, given.key) job;
 
 -- name: jobPages :one
 -- The number of pages in the job table.
