@@ -8,7 +8,7 @@ import FleetStore
 /// The timeline and the signals on the page of a job.
 extension DashboardPages {
     private static let stepsPerPage = 25
-    private static let signalFormsMax: Int32 = 10
+    private static let signalFormsMax = 10
 
     /// The job, its attempts and its steps. Without the field `steps`, it has the steps of the record. Otherwise it has those after
     /// that number.
