@@ -238,8 +238,11 @@ final class PullAPI: WebPart {
         let jobs = try body.jobs(of: .progress, schemas)
         let reports = try jobs.map { (claim: $0, fraction: try $1.fraction(), note: try $1.note("note")) }
         let additions = try jobs.map { job in try readers.compactMap { try $0.readReport(job.fields) }.first }
+        let suspects = Set(try jobs.filter { try $0.fields.flag("suspect") == true }.map { $0.0 })
         let unstored = try await storeLogs(of: jobs, caller, call)
-        let answers = try await retryingOnce { try await store.extend(reports, additions: additions, by: caller) }
+        let answers = try await retryingOnce {
+            try await store.extend(reports, additions: additions, suspects: suspects, by: caller)
+        }
         for case (let attempt, let progress)? in answers {
             intake.worker?.announce(progress: progress, of: attempt.job, attempt: attempt.ownership.attempt)
         }

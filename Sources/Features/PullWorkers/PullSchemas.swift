@@ -117,6 +117,9 @@ extension JSONSchema {
         required: ["id": .jobID, "token": .fencingToken], optional: ["log": .logLines, "log_offset": .logOffset])
     fileprivate static let progressJob = JSONSchema.claimed.adding(optional: [
         "fraction": .number(in: 0...1), "note": .note,
+        "suspect": .boolean(
+            "True if the job may have crashed a process of the worker. All later claims have it in `progress`, until a retry by an operator."
+        ),
     ]).acceptingNull
     static let completedJob = JSONSchema.claimed.adding(optional: [
         "output": .any("Any JSON, at most `limits.output_bytes`."), "enqueued_on": .enqueuedOn,
@@ -214,7 +217,8 @@ extension JSONSchema {
             "deadline_ms": .integer("The time from the claim to the job's deadline.").orNull,
             "subject": .string().orNull, "group": .string("The tokens of a group's jobs rise across the group.").orNull,
             "traceparent": .string().orNull, "run": .string("The run that the job belongs to.").orNull,
-            "progress": .object("The last report, also of an earlier attempt: `fraction` and `note`.").orNull,
+            "progress": .object("The last report, also of an earlier attempt: `fraction`, `note` and `suspect`.")
+                .orNull,
         ]
     )
 

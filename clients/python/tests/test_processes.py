@@ -546,4 +546,4 @@ def test_a_crash_keeps_the_progress_of_its_job(rig: Rig) -> None:
     rig.open()
     assert ended(job) == ("discarded", 1, ["crash", "crash"])
     progress = record(job)["progress"]
-    assert (progress["fraction"], progress["note"]) == (0.5, f"{pool.SUSPECT_NOTE}. page 7")
+    assert (progress["fraction"], progress["note"], progress["suspect"]) == (0.5, f"{pool.SUSPECT_NOTE}. page 7", True)

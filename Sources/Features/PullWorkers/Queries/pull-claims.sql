@@ -158,13 +158,14 @@ from (
 update gaia.job
 set progress = jsonb_strip_nulls(jsonb_build_object(
     'fraction', coalesce(to_jsonb(round(fraction::numeric, 4)::float8), progress -> 'fraction', '0'),
-    'note', coalesce(left(note, @note_length_max), progress ->> 'note'), 'at', gaia.time_text(now())))
+    'note', coalesce(left(note, @note_length_max), progress ->> 'note'), 'at', gaia.time_text(now()),
+    'suspect', case when is_suspect then 'true' else progress -> 'suspect' end))
 from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @fractions::float8[], @notes::text[], @members::text[],
-        @refusals::text[])
-    as given (subsystem, key, token, fraction, note, members, refusal)
+        @refusals::text[], @suspects::bool[])
+    as given (subsystem, key, token, fraction, note, members, refusal, is_suspect)
 where job.subsystem = given.subsystem and job.key = given.key and job.token = given.token
   and worker = @worker and epoch = @epoch and state = 'running'
-returning job.subsystem, job.key, (progress - 'at')::text as progress,
+returning job.subsystem, job.key, (progress - 'at' - 'suspect')::text as progress,
     gaia.pass_on_report(job.subsystem, job.key, job.worker, job.token, note, members::jsonb, refusal)::text as _passed_on;
 
 -- name: pullReceipts :count

@@ -176,18 +176,20 @@ package struct TimedClaim: Sendable {
 extension FleetStore {
     /// Stores progress, which extends the claims.
     ///
-    /// - Parameter additions: for each report, what a plugin has read from it.
+    /// - Parameters:
+    ///   - additions: for each report, what a plugin has read from it.
+    ///   - suspects: the claims whose jobs may have crashed a process of the worker.
     /// - Returns: for each report, the attempt and its progress as JSON; nil if the claim is stale.
     package func extend(
         _ reports: [(claim: ClaimID, fraction: Double?, note: String?)], additions: [ReportAddition?] = [],
-        by caller: PullCaller
+        suspects: Set<ClaimID> = [], by caller: PullCaller
     ) async throws -> [(attempt: PulledAttempt, progress: String)?] {
         let (claims, owner) = (reports.map(\.claim), caller.owner)
         let write = SQL.pullProgress(
             noteLengthMax: JobProgress.noteCharactersMax, subsystems: claims.subsystems, keys: claims.keys,
             tokens: claims.tokens, fractions: reports.map(\.fraction), notes: reports.map(\.note),
             members: additions.map { $0?.members }, refusals: additions.map { $0?.refusal },
-            worker: owner.worker, epoch: owner.epoch)
+            suspects: claims.map(suspects.contains), worker: owner.worker, epoch: owner.epoch)
         let (written, rows, worker) = try await refusable(
             write.after(Self.locking(claims, of: owner))
                 .and(Self.attempts(claims.map { ($0, owner, .progress) }), caller.check()))

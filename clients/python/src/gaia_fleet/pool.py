@@ -33,7 +33,7 @@ RESTART_SECONDS_MAX = 30  # After a child has failed to start, the pause doubles
 SILENT_SECONDS = 1  # After this time without a message, a handler is taken to hold Python's global lock.
 ABANDONED_MAX = JOBS_MAX - 10  # Above this, they do not wait for their neighbours, because the fleet would give us no more jobs.
 SUSPECT_NOTE = "marked for a process of its own, because a process that ran it crashed or was killed"
-"""It begins the progress note of a job that may have caused a crash or a hang. Each claim has it, so all workers know."""
+"""For people, it begins the progress note of a job that may have caused a crash or a hang. Workers read `suspect`."""
 _RELEASE = Outcome("release", {})
 Scan = Callable[[], list[system.ProcessInfo]]  # It reads /proc when it is first called.
 
@@ -63,9 +63,10 @@ class Slot:
         self.claim, self.rules, self.id = claim, rules, claim["id"]
         self.identity = {"id": claim["id"], "token": claim["token"]}
         self.is_running = True
-        note = (claim.get("progress") or {}).get("note") or ""
-        self.runs_alone, self.old_note = note.startswith(SUSPECT_NOTE), note.removeprefix(f"{SUSPECT_NOTE}.").strip()
-        self.is_suspect = False  # It must get that note before its outcome is written.
+        progress = claim.get("progress") or {}
+        self.runs_alone = progress.get("suspect") is True
+        self.old_note = (progress.get("note") or "").removeprefix(f"{SUSPECT_NOTE}.").strip()
+        self.is_suspect = False  # The fleet must learn that before its outcome is written.
         self.process: Process | None = None
         self.number = 0  # What it is called in messages to its process.
         self.started_at = self.reported_at = now

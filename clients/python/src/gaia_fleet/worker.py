@@ -344,7 +344,8 @@ class Epoch:
         try:
             if slots:
                 notes = {slot: f"{SUSPECT_NOTE}. {slot.progress.get('note') or slot.old_note}".strip()[:200] for slot in slots}
-                self.post("progress", {"jobs": [slot.identity | {"note": note} for slot, note in notes.items()]})
+                jobs = [slot.identity | {"note": note, "suspect": True} for slot, note in notes.items()]
+                self.post("progress", {"jobs": jobs})
         except FleetError as error:
             if error.code != "stale_token":  # Their outcomes get the same answer.
                 raise
