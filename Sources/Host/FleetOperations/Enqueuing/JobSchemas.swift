@@ -208,7 +208,8 @@ extension JSONSchema {
                         "step": .string("The step that the error has come from, or that an operator has resolved."),
                     ]), "Failed attempts, oldest first."),
             "progress": .object(
-                "The last progress that the handler reported.", optional: ["fraction": .number(), "note": .string()]),
+                "The last progress that the handler reported.",
+                optional: ["fraction": .number(), "note": .string(), "suspect": .boolean()]),
             "backoff": .string(), "run": .string(), "group": .string(), "group_failure": .groupFailure,
             "debounce_ms": .integer(), "debounce_max_ms": .integer(),
             "replaced_by": .string("The key of the debounced job that ran in its place."),
