@@ -74,7 +74,7 @@ package struct Schema: Sendable {
             Text.locks_functions_sql,
             Text.limits_functions_sql,
             Text.history_functions_sql,
-            Text.causes_functions_sql,
+            Text.patterns_functions_sql, Text.causes_functions_sql,
             Text.limited_functions_sql, Text.backlog_functions_sql, Text.groups_functions_sql,
             Text.picking_functions_sql, Text.staging_functions_sql, Text.demand_functions_sql,
             Text.steps_functions_sql, Text.waits_functions_sql, Text.signals_functions_sql,

@@ -99,7 +99,7 @@ struct TidyTests {
         for path in try FileManager.default.subpathsOfDirectory(atPath: folder) where path.contains(".") {
             let text = try String(contentsOfFile: "\(folder)/\(path)", encoding: .utf8).lowercased()
             // The list of common words in error messages has the one of "Bad Gateway".
-            let words = words.filter { !(path.hasSuffix("/causes.functions.sql") && $0 == "gateway") }
+            let words = words.filter { !(path.hasSuffix("/patterns.functions.sql") && $0 == "gateway") }
             text.withCString { text in
                 for word in words where strstr(text, word) != nil {
                     Issue.record("\(group)/\(path) contains '\(word)'. Move that code to the feature.")
