@@ -1,7 +1,7 @@
 import FleetModel
 import PostgresClient
 
-/// A page of the jobs that match a ``JobFilter``. search.functions.sql finds them, in about the same time on a ledger of any size.
+/// A page of the jobs that match a ``JobFilter``. A search takes about the same time on a ledger of any size: see ``SearchPlan``.
 package struct JobMatches: Sendable {
     package struct Job: Sendable {
         package let identity: JobIdentity
@@ -141,35 +141,128 @@ extension FleetStore {
         _ time: Duration
     ) async throws -> (page: JobMatches, total: JobCount) {
         let place = try IndexCursor(cursor ?? "")
-        guard let hash = place.microseconds == nil ? 0 : Int64(place.name) else { throw InvalidCursor() }
-        let query = SQL.searchJobs(
-            filter: try PayloadCoding.encode(filter), oldestFirst: oldestFirst, afterTime: place.microseconds,
-            afterHash: hash, atMost: limit, enough: Int64(enough), seconds: time / .seconds(1))
-        var (page, total) = (JobMatches(), JobCount())
-        var (lastJob, lastRead): (String?, Int64?)
-        for row in try await pool.execute(query) {
-            lastRead = row.readTime
-            if let time = row.readTime, let hash = row.readHash { page.next = "\(time)/\(hash)" }
-            total = JobCount(jobs: Int(row.counted), isExact: lastRead == nil)
-            if page.jobs.isEmpty {
-                page.states = try PayloadCoding.decode([String: Int].self, from: Array(row.states.utf8))
-            }
-            guard let created = row.placeTime, let hash = row.placeHash, let subsystem = row.subsystem,
-                let key = row.key, let type = row.type, let state = row.state, let attempt = row.attempt
+        var request = SearchScan.Request(oldestFirst: oldestFirst, atMost: limit, enough: enough, timeLimit: time)
+        if let microseconds = place.microseconds {
+            guard let hash = Int64(place.name) else { throw InvalidCursor() }
+            request.after = SearchPosition(time: microseconds, hash: hash)
+        }
+        return try await read(SearchPlan(filter: filter), request)
+    }
+
+    private func read(_ plan: SearchPlan, _ request: SearchScan.Request) async throws -> (
+        page: JobMatches, total: JobCount
+    ) {
+        let began = ContinuousClock.now
+        let spellings = try await payloadSpellings(of: plan.filter.payload)
+        let source = try await chooseSource(plan)
+        var scan = SearchScan(request, filter: plan.filter, source: source)
+        var page = JobMatches()
+        while scan.wantsBatch {
+            let batchBegan = ContinuousClock.now
+            if !plan.filter.run.isEmpty { try await skipGap(in: plan.filter.run, &scan) }
+            guard let position = scan.position else { break }
+            let rows = try await searching(
+                plan.batch(
+                    of: source, after: position, scan, spellings: spellings, atMost: request.atMost - page.jobs.count))
+            guard let batch = rows.first else { break }
+            page.add(rows)
+            let now = ContinuousClock.now
+            scan.advance(
+                size: batch.size, matches: batch.matches, last: SearchPosition(batch.lastTime, batch.lastHash),
+                duration: now - batchBegan, elapsed: now - began)
+        }
+        page.end(with: scan)
+        return (page, JobCount(jobs: scan.matches, isExact: scan.position == nil))
+    }
+
+    private func payloadSpellings(of text: String) async throws -> [String] {
+        if text.isEmpty { return [] }
+        return try await pool.execute(SQL.searchCasings(text: text)).flatMap(JSONSpellings.of)
+    }
+
+    private func chooseSource(_ plan: SearchPlan) async throws -> SearchSource {
+        for lookup in plan.lookups {
+            if let jobs = try await searching(plan.query(for: lookup)) { return .listed(jobs) }
+        }
+        guard let range = plan.subjects else { return plan.source(subjects: []) }
+        let query = SQL.searchSubjects(first: range.first, last: range.last, atMost: SearchPlan.subjectsMax + 1)
+        return plan.source(subjects: try await searching(query))
+    }
+
+    /// Other jobs can lie between those of a run. This moves the scan straight to the run's next job.
+    private func skipGap(in run: String, _ scan: inout SearchScan) async throws {
+        guard let position = scan.position else { return }
+        let time = PostgresTimestamp(microsecondsSinceUnixEpoch: position.time)
+        let next = try await searching(SQL.searchNextOfRun(oldestFirst: scan.request.oldestFirst, run: run, time: time))
+        scan.skip(to: next?.microsecondsSinceUnixEpoch)
+    }
+
+    private func searching<Answer>(_ query: PostgresQuery<Answer>) async throws -> Answer {
+        try await pool.execute(query.after(SQL.searchSettings()))
+    }
+}
+
+extension SearchPlan {
+    fileprivate func query(for lookup: JobLookup) -> PostgresQuery<JobKeys?> {
+        SQL.searchLookup(
+            keyStarts: keyStarts, jobs: filter.jobs ?? [], lookup: lookup.rawValue, run: filter.run,
+            cause: filter.cause,
+            firstSubject: subjects?.first, lastSubject: subjects?.last, type: filter.type, jobsMax: Self.listedJobsMax)
+    }
+
+    fileprivate func batch(
+        of source: SearchSource, after position: SearchPosition, _ scan: SearchScan, spellings: [String],
+        atMost limit: Int
+    ) -> PostgresQuery<[SQL.SearchBatchRow]> {
+        let access = filter.access
+        let listed = source.listedJobs ?? JobKeys(subsystems: [], keys: [])
+        let prefixedKey = keyStarts.last ?? ""
+        let countsStates = scan.request.isCounting && filter.state.isEmpty
+        return SQL.searchBatch(
+            oldestFirst: scan.request.oldestFirst,
+            afterTime: PostgresTimestamp(microsecondsSinceUnixEpoch: position.time),
+            afterHash: position.hash, endTime: PostgresTimestamp(microsecondsSinceUnixEpoch: scan.endTime),
+            size: scan.batchSize, source: source.name, subjects: source.subjectNames, subsystems: listed.subsystems,
+            keys: listed.keys, key: filter.key, prefixedKey: prefixedKey, type: filter.type, run: filter.run,
+            jobs: filter.jobs, worker: filter.worker, subject: filter.subject, isExact: filter.isExact, states: states,
+            wait: wait ?? "", seesAll: access.seesAll, error: filter.error, spellings: spellings,
+            onlyDiscarded: onlyDiscarded, cause: filter.cause, concealed: access.concealed, readable: access.readable,
+            user: access.user, internalTypes: access.internalTypes, hidden: access.hidden, countsStates: countsStates,
+            atMost: limit)
+    }
+}
+
+extension JobMatches {
+    /// Adds the matches of one batch.
+    fileprivate mutating func add(_ rows: [SQL.SearchBatchRow]) {
+        if let batch = rows.first {
+            for (state, count) in zip(batch.states, batch.counts) { states[state, default: 0] += Int(count) }
+        }
+        for row in rows {
+            guard let created = row.createdAt, let subsystem = row.subsystem, let key = row.key, let type = row.type,
+                let state = row.state, let attempt = row.attempt
             else { continue }
-            lastJob = "\(created)/\(hash)"
-            page.jobs.append(
-                JobMatches.Job(
+            next = SearchPosition(created, row.hash)?.cursor
+            jobs.append(
+                Job(
                     identity: JobIdentity(subsystem: subsystem, key: key), type: type, state: state, attempt: attempt,
-                    subject: row.subject,
-                    createdAt: PostgresTimestamp(microsecondsSinceUnixEpoch: created).iso8601))
+                    subject: row.subject, createdAt: created.iso8601))
         }
-        page.countedTo = lastRead.map { PostgresTimestamp(microsecondsSinceUnixEpoch: $0).iso8601 }
-        if total.jobs > page.jobs.count {
-            page.next = lastJob
-        } else if page.jobs.count < limit {
-            page.searchedTo = page.countedTo
-        }
-        return (page, total)
+    }
+
+    /// Notes how far the search has come.
+    fileprivate mutating func end(with scan: SearchScan) {
+        countedTo = scan.position.map { PostgresTimestamp(microsecondsSinceUnixEpoch: $0.time).iso8601 }
+        // If there are more matches than fit, the next page must begin right after this page's last job.
+        if scan.matches > jobs.count { return }
+        next = scan.position?.cursor
+        if jobs.count < scan.request.atMost { searchedTo = countedTo }
+    }
+}
+
+extension SearchPosition {
+    fileprivate init?(_ time: PostgresTimestamp?, _ hash: Int64?) {
+        guard let time, let hash else { return nil }
+        self.init(time: time.microsecondsSinceUnixEpoch, hash: hash)
     }
 }

@@ -179,15 +179,6 @@ order by position, began, step;
 -- The number of pages in the job table.
 select pg_relation_size('gaia.job') / current_setting('block_size')::int8;
 
--- name: searchJobs :many
--- null: @after_time, read_time, read_hash, place_time, place_hash, subsystem, key, type, state, attempt, subject
--- Each row has the totals and one job. If the page is empty, there is one row without a job.
--- @after_time (in microseconds) and @after_hash are the cursor. Counting stops at @enough.
-select counted, states, read_time, read_hash, place_time, place_hash, subsystem, key, type, state, attempt, subject
-from gaia.search_jobs(
-    filter => @filter::text::jsonb, is_ascending => @oldest_first, after_time => @after_time, after_hash => @after_hash,
-    at_most => @at_most, enough => @enough, time_limit => @seconds::float8 * interval '1 second');
-
 -- name: jobListings :many
 -- returns: JobListing
 -- null: code, message, duration_ms, due_at
