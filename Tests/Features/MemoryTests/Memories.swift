@@ -73,6 +73,7 @@ struct Memories: Sendable {
         do {
             try await connect(server.url) { pool in
                 try await FleetStore(pool: pool).migrate(Features.standard.schemas)
+                try await pool.installFixtures()
                 try await pool.script("create extension vector")
                 try await body(pool)
             }

@@ -27,6 +27,7 @@ struct TestSchool {
                 if storage == .hypertable {
                     try await pool.script("create extension if not exists timescaledb")
                     try await FleetStore(pool: pool).migrate(Features.standard.schemas)
+                    try await pool.installFixtures()
                 }
                 let school = TestSchool(store: UsabilityStore(pool: pool))
                 try await school.store.setClass("7b", teacher: "kim")
@@ -88,6 +89,6 @@ struct TestSchool {
     }
 
     func tick() async throws {
-        try await run("update usability.upkeep set ticked_at = 'epoch'; select usability.tick()")
+        try await run("select fixture.set_time('usability ticked', 'epoch'); select usability.tick()")
     }
 }

@@ -11,6 +11,7 @@
 ///  Work, Recorder, Gate   a job type whose handler is defined by the test, and the record of its runs
 ///  ObservedValue, eventually    wait for a condition, by notification or by polling, with a time limit
 ///  Program                runs the built executables
+///  ../fixtures.sql        SQL functions that let time pass, lose rows and seed jobs
 ///  RawPublisher           sends frames that no correct client would send
 /// ```
 ///

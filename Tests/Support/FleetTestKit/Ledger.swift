@@ -94,8 +94,8 @@ extension Ledger {
     package func passTime(of key: String, hours: Int = 1) async throws {
         try await pool.script(
             """
-            update gaia.job set not_before = not_before - interval '\(hours) hours' where key = '\(key)';
-            update gaia.scheduled_job set due_at = due_at - interval '\(hours) hours' where key = '\(key)';
+            select fixture.age('job delay', '\(hours) hours', array['\(key)']);
+            select fixture.age('scheduled row', '\(hours) hours', array['\(key)']);
             """)
     }
 

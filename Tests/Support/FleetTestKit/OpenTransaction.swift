@@ -38,10 +38,9 @@ extension FleetStore {
         try await pool.script(
             """
             select gaia.enqueue('test.do.v1', '{}', k) from unnest(array['old', 'failed', 'unsafe']) k;
-            delete from gaia.scheduled_job where key in ('failed', 'unsafe');
-            update gaia.job set payload_hash = sha256('{}'), not_before = null, claimed_at = now(), finished_at = now(),
-                state = case when key = 'failed' then 'discarded' else 'indeterminate' end
-            where key in ('failed', 'unsafe');
+            select fixture.lose_scheduled_rows('{failed,unsafe}');
+            select fixture.set_time('job claimed', now(), '{failed,unsafe}');
+            select fixture.end_unstaged_jobs('discarded', '{failed}'), fixture.end_unstaged_jobs('indeterminate', '{unsafe}');
             select gaia.limit_set('old', 1), gaia.limit_close('old', '1 hour')
             """)
         try await pool.withConnection { application in

@@ -143,7 +143,7 @@ package struct PullLedger: Sendable {
     /// Makes all offers older than the affinity wait.
     package func passAffinityWait() async throws {
         try await ledger.pool.script(
-            "update gaia.ready_task set since = since - interval '2 hours', ready_at = ready_at - interval '2 hours'")
+            "select fixture.age('task entered', '2 hours'), fixture.age('task ready', '2 hours')")
     }
 
     package func record(_ key: String) async throws -> JobRecord {

@@ -11,10 +11,7 @@ extension FleetStore {
     package func retainAll(_ retention: Retention = Retention(), term: Int64) async throws -> Int {
         try await pool.script(
             """
-            update gaia.job set kept_from = coalesce(finished_at, created_at)
-            where ctid = any (array(
-                select ctid from gaia.job
-                where kept_from > finished_at or kept_from > created_at and finished_at is null for update skip locked))
+            select fixture.show_aged_jobs_to_retention()
             """)
         var (ranges, count) = (try await retentionRanges(), 0)
         while let range = ranges.popLast() {

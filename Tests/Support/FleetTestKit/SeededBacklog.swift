@@ -11,10 +11,9 @@ extension FleetStore {
         let list = "'{\(keys.joined(separator: ","))}'::text[]"
         try await pool.script(
             """
-            insert into gaia.job (
-                subsystem, key, type, state, attempts_max, payload, payload_hash, subject, group_name, priority, debounce, debounce_max)
-            select 'test', key, '\(type)', 'queued', 5, '{}', sha256('{}'), nullif('\(subject)', ''), nullif('\(group)', ''),
-                \(priority), nullif('\(debounce)', '')::interval, nullif('\(debounce)', '')::interval
+            select fixture.add_job(key, 'queued', type => '\(type)', payload_hash => sha256('{}'), attempts_max => 5,
+                subject => nullif('\(subject)', ''), group_name => nullif('\(group)', ''), priority => \(priority),
+                debounce => nullif('\(debounce)', '')::interval)
             from unnest(\(list)) key;
             select gaia.admit('test', \(list));
             """)
@@ -24,9 +23,8 @@ extension FleetStore {
     package func failInBacklog(_ key: String) async throws {
         try await pool.script(
             """
-            update gaia.job
-            set state = 'discarded', finished_at = now(), errors = '[{"kind": "permanent", "code": "broken", "message": "broken"}]'
-            where key = '\(key)';
+            select fixture.set_errors('[{"kind": "permanent", "code": "broken", "message": "broken"}]', array['\(key)']);
+            select fixture.end_jobs('discarded', array['\(key)']);
             select gaia.settle('test', '{\(key)}', '{null}', true);
             """)
     }

@@ -160,7 +160,7 @@ package final class TestFleet: Sendable {
     package func stall(_ worker: ChildProcess, named name: String) async throws {
         guard try await worker.pause() else { throw WaitTimeout("\(name) has ended: \(worker.capturedOutput)") }
         try await store.pool.script(
-            "update gaia.worker set lease_until = renewed_at + interval '2 seconds' where name = '\(name)'")
+            "select fixture.shorten_lease('2 seconds', array['\(name)'])")
     }
 
     // MARK: Producing

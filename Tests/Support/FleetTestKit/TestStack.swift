@@ -22,7 +22,7 @@ package struct TestStack: Sendable {
     /// The broker's user.
     let user: String
     private let administration: PostgresPool
-    /// Creates a database with the ledger's schema. Returns its name, and the cheapest way to copy it.
+    /// Creates a database with the ledger's schema and the fixtures. Returns its name, and the cheapest way to copy it.
     private let template: Task<(name: String, strategy: String), any Error>
 
     /// The servers, if this process started them.
@@ -88,6 +88,7 @@ package struct TestStack: Sendable {
             try await withPool(try PostgresConfiguration(url: Self.url(databaseURL, path: name)).patient) {
                 _ = try await FleetStore(pool: $0).migrate(Features.standard.schemas)
                 try await $0.script(LedgerAssertions.sql)
+                try await $0.installFixtures()
             }
             // A copy of the files costs half as much as a copy through the log. But on a disk it waits until each file is written.
             let inMemory = PostgresStatement(

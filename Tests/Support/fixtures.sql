@@ -1,0 +1,346 @@
+-- Fixtures: the states that a test cannot reach through the product's operations, or only by waiting. They are in five groups:
+-- time passes, rows are lost, jobs are seeded, jobs are changed, and the fleet around the jobs is changed.
+--
+-- A fixture does only what its name says. It skips the checks and the follow-up work of the real operation, but triggers still fire.
+-- `keys` and `names` select the rows, in all subsystems: '{a,b}', or `array(select key from gaia.job where …)`. Null selects all rows.
+-- New rows belong to the subsystem `test`, unless a parameter says otherwise.
+--
+-- A column hides a parameter of the same name. So the parameters of an update are called `new_…`.
+
+create schema if not exists fixture;
+-- Some tests connect as a restricted role. The functions have only the rights of their caller.
+grant usage on schema fixture to public;
+
+create or replace function fixture.selects(names text[], name text) returns boolean
+language sql immutable as $$ select names is null or name = any (names) $$;
+
+-- Time passes ---------------------------------------------------------------------------------------------------------------------------
+
+-- The times that a test can move. `named_by` is the column that `names` refers to.
+create or replace view fixture.timer (name, relation, time_column, named_by) as values
+    ('job created',           'gaia.job',              'created_at',      'key'),
+    ('job delay',             'gaia.job',              'not_before',      'key'),
+    ('job expiry',            'gaia.job',              'expires_at',      'key'),
+    ('job deadline',          'gaia.job',              'deadline_at',     'key'),
+    ('job claimed',           'gaia.job',              'claimed_at',      'key'),
+    ('job finished',          'gaia.job',              'finished_at',     'key'),
+    ('message seen',          'gaia.job',              'message_seen_at', 'key'),
+    ('scheduled row',         'gaia.scheduled_job',    'due_at',          'key'),
+    ('step wait',             'gaia.step',             'until',           'name'),
+    ('signal sent',           'gaia.signal',           'sent_at',         'key'),
+    ('dependency added',      'gaia.dependency',       'since',           'key'),
+    ('discard listed',        'gaia.discarded_job',    'at',              'key'),
+    ('dead letter listed',    'gaia.dead_letter',      'at',              'key'),
+    ('cancel requested',      'gaia.cancellation',     'requested_at',    'key'),
+    ('run cancel requested',  'gaia.run_cancellation', 'requested_at',    'run'),
+    ('run cancel sweep',      'gaia.run_cancellation', 'sweep_at',        'run'),
+    ('backlog entered',       'gaia.backlog',          'since',           'key'),
+    ('backlog delay',         'gaia.backlog',          'not_before',      'key'),
+    ('backlog taken',         'gaia.backlog',          'taken_at',        'key'),
+    ('lane wait',             'gaia.lane',             'opens_at',        'subject'),
+    ('lane charged',          'gaia.lane',             'charged_at',      'subject'),
+    ('queue marked',          'gaia.queue',            'marked_at',       'subsystem'),
+    ('queue wait began',      'gaia.queue_wait',       'since',           'subsystem'),
+    ('limit used',            'gaia.limit_bucket',     'at',              'name'),
+    ('limit closure',         'gaia.limit_closed',     'until',           'name'),
+    ('limit wait',            'gaia.limit_wait',       'opens_at',        'name'),
+    ('limit debt',            'gaia.limit_wait',       'paid_until',      'name'),
+    ('lock lease',            'gaia.lock',             'expires_at',      'name'),
+    ('lock wait',             'gaia.lock_waiter',      'until',           'request'),
+    ('worker lease',          'gaia.worker',           'lease_until',     'name'),
+    ('worker renewed',        'gaia.worker',           'renewed_at',      'name'),
+    ('worker gone',           'gaia.worker',           'gone_at',         'name'),
+    ('leader renewed',        'gaia.leader',           'renewed_at',      'name'),
+    ('timeline noticed',      'gaia.timeline',         'noticed_at',      'id'),
+    ('subsystem removal',     'gaia.subsystem',        'removing_until',  'name'),
+    ('next tick',             'gaia.cron',             'next_at',         'name'),
+    ('tick retry',            'gaia.cron',             'retry_at',        'name'),
+    ('tick checked',          'gaia.cron',             'checked_at',      'name'),
+    ('tick skipped',          'gaia.cron_skip',        'at',              'name'),
+    ('tick result check',     'gaia.cron_result',      'check_at',        'name'),
+    ('bulk action changed',   'gaia.bulk_action',      'changed_at',      'id'),
+    ('request sent',          'gaia.request',          'sent_at',         'sender'),
+    ('operator acted',        'gaia.operator_action',  'at',              'target'),
+    ('token expiry',          'gaia.token',            'expires_at',      'name'),
+    ('sign-in expiry',        'gaia.browser_sign_in',  'expires_at',      'name'),
+    ('instance changed',      'gaia.instance',         'since',           'name'),
+    ('instance renewed',      'gaia.instance',         'renewed_at',      'name'),
+    ('task entered',          'gaia.ready_task',       'since',           'key'),
+    ('task ready',            'gaia.ready_task',       'ready_at',        'key'),
+    ('alert created',         'usability.alert',       'created_at',      'class'),
+    ('alert opened',          'usability.alert',       'opened_at',       'class'),
+    ('alert closed',          'usability.alert',       'closed_at',       'class'),
+    ('membership ended',      'usability.member',      'ended_at',        'learner'),
+    ('class began work',      'usability.class',       'working_since',   'id'),
+    ('usability ticked',      'usability.upkeep',      'ticked_at',       null),
+    ('usability pruned',      'usability.upkeep',      'pruned_at',       null),
+    ('usability review',      'usability.upkeep',      'review_due_at',   null);
+grant select on fixture.timer to public;
+
+-- For `set_time` and `age`. In `new_time`, %1$I is the old time and $1 is `value`.
+create or replace function fixture.move_timer(timer_name text, new_time text, value anyelement, names text[]) returns void
+language plpgsql as $$
+declare
+    timer fixture.timer;
+begin
+    select * into timer from fixture.timer known where known.name = timer_name;
+    if not found then
+        raise 'fixture.timer has no row "%"', timer_name;
+    end if;
+    execute format('update %s set %I = %s where %s', timer.relation, timer.time_column, format(new_time, timer.time_column),
+        case when names is null then 'true' else format('%I::text = any ($2)', timer.named_by) end)
+    using value, names;
+end $$;
+
+create or replace function fixture.set_time(timer text, moment timestamptz, names text[] default null) returns void
+language sql as $$ select fixture.move_timer(timer, '$1', moment, names) $$;
+
+-- A lease, a delay or a deadline ends now.
+create or replace function fixture.expire(timer text, names text[] default null) returns void
+language sql as $$ select fixture.set_time(timer, now(), names) $$;
+
+-- Moves a time into the past, as if `span` had passed.
+create or replace function fixture.age(timer text, span interval, names text[] default null) returns void
+language sql as $$ select fixture.move_timer(timer, '%1$I - $1', span, names) $$;
+
+-- As if the workers had asked for a lease of this length when they last renewed it.
+create or replace function fixture.shorten_lease(span interval, names text[] default null) returns void
+language sql as $$ update gaia.worker set lease_until = renewed_at + span where fixture.selects(names, name) $$;
+
+-- Retention finds a job by `kept_from`. So it would miss a job that a test has aged, or that it has postponed itself.
+create or replace function fixture.show_aged_jobs_to_retention() returns void
+language sql as $$
+    update gaia.job set kept_from = coalesce(finished_at, created_at)
+    where ctid = any (array(
+        select ctid from gaia.job where kept_from > finished_at or kept_from > created_at and finished_at is null for update skip locked))
+$$;
+
+-- Results that the broker has refused are due for their last try. `revives` also selects those that have had it.
+create or replace function fixture.skip_to_last_publish(revives boolean default false) returns void
+language sql as $$
+    update gaia.unpublished set tries = 13, due_at = now(), is_given_up = is_given_up and not revives where revives or due_at > now()
+$$;
+
+-- Rows are lost, as in a crash or a restore ---------------------------------------------------------------------------------------------
+
+-- The ledger now looks as if it had been restored into another database.
+create or replace function fixture.pretend_restore() returns void
+language sql as $$ update gaia.timeline set database_oid = 1 $$;
+
+create or replace function fixture.lose_jobs(keys text[] default null) returns void
+language sql as $$ delete from gaia.job where fixture.selects(keys, key) $$;
+
+-- The leader then has nothing to publish for these jobs.
+create or replace function fixture.lose_scheduled_rows(keys text[] default null) returns void
+language sql as $$ delete from gaia.scheduled_job where fixture.selects(keys, key) $$;
+
+create or replace function fixture.lose_backlog_rows(keys text[] default null) returns void
+language sql as $$ delete from gaia.backlog where fixture.selects(keys, key) $$;
+
+create or replace function fixture.lose_workers(names text[] default null) returns void
+language sql as $$ delete from gaia.worker where fixture.selects(names, name) $$;
+
+create or replace function fixture.lose_locks(names text[] default null) returns void
+language sql as $$ delete from gaia.lock where fixture.selects(names, name) $$;
+
+create or replace function fixture.lose_waiters() returns void language sql as $$ delete from gaia.waiter $$;
+create or replace function fixture.lose_wakes() returns void language sql as $$ delete from gaia.wake $$;
+create or replace function fixture.lose_dependencies() returns void language sql as $$ delete from gaia.dependency $$;
+create or replace function fixture.lose_discard_list() returns void language sql as $$ delete from gaia.discarded_job $$;
+create or replace function fixture.lose_schedules() returns void language sql as $$ delete from gaia.cron $$;
+create or replace function fixture.lose_pauses() returns void language sql as $$ delete from gaia.pause $$;
+create or replace function fixture.lose_roots() returns void language sql as $$ delete from gaia.root $$;
+
+-- Jobs are seeded. For many, select from generate_series --------------------------------------------------------------------------------
+
+-- A job in any state, without a message, a scheduled row or a row in the backlog. `finished_at` applies only to a final state.
+create or replace function fixture.add_job(
+    key text, state text, subsystem text default 'test', type text default 'test.do.v1', payload text default '{}',
+    payload_hash bytea default '', attempts_max int default 1, subject text default null, run text default null,
+    group_name text default null, priority int default 0, debounce interval default null, worker bigint default null,
+    output text default null, errors jsonb default '[]', created_at timestamptz default now(), not_before timestamptz default null,
+    started_at timestamptz default null, claimed_at timestamptz default null, finished_at timestamptz default now(),
+    kept_from timestamptz default now()
+) returns void
+language sql as $$
+    insert into gaia.job (
+        subsystem, key, type, state, payload, payload_hash, attempts_max, subject, run, group_name, priority, debounce, debounce_max,
+        worker, epoch, output, errors, created_at, not_before, started_at, claimed_at, finished_at, kept_from)
+    values (
+        subsystem, key, type, state, payload, payload_hash, attempts_max, subject, run, group_name, priority, debounce, debounce,
+        worker, case when worker is not null then 1 end, output, errors, created_at, not_before, started_at, claimed_at,
+        case when state not in ('scheduled', 'queued', 'running', 'retrying') then finished_at end, kept_from)
+$$;
+
+-- A row that is due now. Its job need not exist.
+create or replace function fixture.add_scheduled_row(key text, reason text) returns void
+language sql as $$ insert into gaia.scheduled_job (subsystem, key, due_at, reason) values ('test', key, now(), reason) $$;
+
+-- A step that has succeeded. The counters of its job stay as they are.
+create or replace function fixture.add_step(key text, name text, number int, output text, finished_at timestamptz default now())
+returns void
+language sql as $$
+    insert into gaia.step (subsystem, key, name, number, kind, state, token, output, started_at, finished_at)
+    values ('test', key, name, number, 'step', 'succeeded', 1, output, now(), finished_at)
+$$;
+
+create or replace function fixture.add_log_line(key text, number bigint, message text) returns void
+language sql as $$
+    insert into gaia.job_log (subsystem, key, number, token, line, at, attempt, level, text)
+    values ('test', key, number, 1, number, now(), 1, 'info', message)
+$$;
+
+create or replace function fixture.add_waiter(key text, reply_to text, correlation_id text, subsystem text default 'test') returns void
+language sql as $$ insert into gaia.waiter (subsystem, key, reply_to, correlation_id) values (subsystem, key, reply_to, correlation_id) $$;
+
+-- Only the request. Unlike `gaia.cancel`, it does not end the job.
+create or replace function fixture.add_cancellation(
+    key text, reason text, requested_at timestamptz default now(), ended_job boolean default false
+) returns void
+language sql as $$
+    insert into gaia.cancellation (subsystem, key, reason, requested_at, ended_job) values ('test', key, reason, requested_at, ended_job)
+$$;
+
+-- Jobs are changed, without a worker ----------------------------------------------------------------------------------------------------
+
+create or replace function fixture.start_jobs(new_worker bigint, new_epoch int) returns void
+language sql as $$ update gaia.job set state = 'running', worker = new_worker, epoch = new_epoch, token = token + 1 $$;
+
+create or replace function fixture.back_off_jobs(span interval, keys text[] default null) returns void
+language sql as $$ update gaia.job set state = 'retrying', not_before = now() + span where fixture.selects(keys, key) $$;
+
+-- Nothing is published, and the backlog is not told: call `gaia.settle` for that.
+create or replace function fixture.end_jobs(new_state text, keys text[] default null) returns void
+language sql as $$
+    -- Unlike `selects`, a subquery is hashed, which matters for thousands of keys.
+    update gaia.job set state = new_state, finished_at = now(), waits_for = null where keys is null or key in (select unnest(keys))
+$$;
+
+-- The same for jobs from `gaia.enqueue` that the leader has not staged. They still have a due time, and their payload has no hash.
+create or replace function fixture.end_unstaged_jobs(new_state text, keys text[] default null) returns void
+language sql as $$
+    update gaia.job set state = new_state, finished_at = now(), waits_for = null, not_before = null, payload_hash = sha256('{}')
+    where fixture.selects(keys, key)
+$$;
+
+-- As if the leader had normalised the payloads.
+create or replace function fixture.set_payload_hash(new_hash bytea, keys text[] default null) returns void
+language sql as $$ update gaia.job set payload_hash = new_hash where fixture.selects(keys, key) $$;
+
+-- The payload is not checked, and its hash stays.
+create or replace function fixture.set_payload(new_payload text, keys text[] default null) returns void
+language sql as $$ update gaia.job set payload = new_payload where fixture.selects(keys, key) $$;
+
+-- Call it before `end_jobs`, because the ledger notes the cause when a job is discarded.
+create or replace function fixture.set_errors(new_errors jsonb, keys text[] default null) returns void
+language sql as $$ update gaia.job set errors = new_errors where fixture.selects(keys, key) $$;
+
+create or replace function fixture.set_subject(new_subject text, keys text[] default null) returns void
+language sql as $$ update gaia.job set subject = new_subject where fixture.selects(keys, key) $$;
+
+create or replace function fixture.set_run(new_run text, keys text[] default null) returns void
+language sql as $$ update gaia.job set run = new_run where fixture.selects(keys, key) $$;
+
+create or replace function fixture.set_group(new_group text, keys text[] default null) returns void
+language sql as $$ update gaia.job set group_name = new_group where fixture.selects(keys, key) $$;
+
+create or replace function fixture.mark_cleanup(keys text[] default null) returns void
+language sql as $$ update gaia.job set is_cleanup = true where fixture.selects(keys, key) $$;
+
+-- As if the jobs had crashed their workers. `runs_alone` is what the leader decides after several crashes.
+create or replace function fixture.set_crashes(new_crashes int, keys text[] default null, runs_alone boolean default false) returns void
+language sql as $$ update gaia.job set crashes = new_crashes, alone = alone or runs_alone where fixture.selects(keys, key) $$;
+
+-- As if the jobs had recorded so many steps, or so many bytes in them. Null leaves a counter as it is.
+create or replace function fixture.set_step_usage(new_steps int default null, new_bytes bigint default null, keys text[] default null)
+returns void
+language sql as $$
+    update gaia.job set steps = coalesce(new_steps, steps), step_bytes = coalesce(new_bytes, step_bytes) where fixture.selects(keys, key)
+$$;
+
+-- Every recorded step becomes a call of the job `callee`.
+create or replace function fixture.turn_steps_into_calls(callee text, new_output text, new_state text default null) returns void
+language sql as $$
+    update gaia.step
+    set kind = 'call', child_subsystem = 'test', child_key = callee, output = new_output, state = coalesce(new_state, state);
+    update gaia.job set is_called = true where key = callee;
+$$;
+
+create or replace function fixture.set_backlog_state(new_state text, keys text[] default null) returns void
+language sql as $$ update gaia.backlog set state = new_state where fixture.selects(keys, key) $$;
+
+-- The fleet around the jobs is changed --------------------------------------------------------------------------------------------------
+
+-- A worker that has no process. Returns its id.
+create or replace function fixture.add_worker(name text, subsystems text[], lease interval default '1 hour', mode text default 'push')
+returns bigint
+language sql as $$
+    insert into gaia.worker (name, host, process_id, version, subsystems, slots, lease_until, mode)
+    values (name, '', 1, '', subsystems, 1, now() + lease, mode)
+    returning id
+$$;
+
+-- One worker, or all, are fenced, but their jobs are not rescued.
+create or replace function fixture.raise_epoch(steps int, worker_id bigint default null) returns void
+language sql as $$ update gaia.worker set epoch = epoch + steps where worker_id is null or id = worker_id $$;
+
+create or replace function fixture.mark_gone(names text[] default null) returns void
+language sql as $$ update gaia.worker set state = 'gone' where fixture.selects(names, name) $$;
+
+create or replace function fixture.report_load(new_load jsonb, new_busy int default null) returns void
+language sql as $$ update gaia.worker set load = new_load, busy = coalesce(new_busy, busy) $$;
+
+create or replace function fixture.report_release(new_release text) returns void
+language sql as $$ update gaia.worker set release = new_release $$;
+
+create or replace function fixture.add_past_release(name text, ago interval) returns void
+language sql as $$ insert into gaia.release (subsystem, name, at) values ('test', name, now() - ago) $$;
+
+-- Whatever the workers support, and without moving any job.
+create or replace function fixture.force_mode(new_mode text, names text[] default null) returns void
+language sql as $$ update gaia.subsystem set mode = new_mode where fixture.selects(names, name) $$;
+
+-- As if the leader had just found out which messages the queue still has.
+create or replace function fixture.mark_queue_checked(subsystem text) returns void
+language sql as $$ insert into gaia.queue (subsystem, checked_until) values (subsystem, now()) $$;
+
+-- Workers are not notified.
+create or replace function fixture.add_pauses(scopes text[], reason text default '') returns void
+language sql as $$ insert into gaia.pause (scope, reason) select unnest(scopes), reason $$;
+
+create or replace function fixture.add_weight(subject text, weight float8) returns void
+language sql as $$ insert into gaia.subject_weight (subsystem, subject, weight) values ('test', subject, weight) $$;
+
+create or replace function fixture.add_schedule(
+    name text, expression text, next_at timestamptz, type text default 'test.do.v1', subject text default null
+) returns void
+language sql as $$
+    insert into gaia.cron (name, expression, zone, type, payload, subject, next_at)
+    values (name, expression, 'UTC', type, '{}', subject, next_at)
+$$;
+
+create or replace function fixture.set_schedule_subject(new_subject text) returns void
+language sql as $$ update gaia.cron set subject = new_subject $$;
+
+-- The first part of an erasure: the person is on the list, but the jobs are not erased yet.
+create or replace function fixture.list_as_erased(person text) returns void
+language sql as $$ insert into gaia.erased_person (hash) values (gaia.text_hash(person)) $$;
+
+create or replace function fixture.add_root(name text, location text) returns void
+language sql as $$
+    insert into gaia.root (name, identity, location, unsupported, is_default, is_writable) values (name, 'a', location, '{}', false, true)
+$$;
+
+create or replace function fixture.set_claim_limit(new_limit_ms bigint) returns void
+language sql as $$ update gaia.pull_subsystem set claim_limit_ms = new_limit_ms $$;
+
+-- The gateway routes `/SERVICE` to the service. Its instances have no process.
+create or replace function fixture.add_service(service text, instances text[] default '{}') returns void
+language sql as $$
+    insert into gaia.instance (service, name, address, port, ttl) select service, unnest(instances), '10.0.0.1', 80, '1 hour';
+    insert into gaia.route (prefix, service) values ('/' || service, service);
+$$;
+
+-- A leader that has no process, in the first term.
+create or replace function fixture.add_leader() returns void
+language sql as $$ insert into gaia.leader (term, name) values (1, 'test') $$;
