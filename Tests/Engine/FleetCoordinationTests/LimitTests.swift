@@ -190,7 +190,7 @@ struct HandlerLimitTests {
             try await answers.wait(for: "the first answer") { $0 == ["ours"] }
             let worker = try #require(try await fleet.store.workers().first)
             try await fleet.place.withPool { pool in
-                try await pool.script("update gaia.worker set epoch = epoch + 1 where id = \(worker.id)")
+                try await pool.script("select fixture.raise_epoch(1, \(worker.id))")
             }
             gate.open()
             try await answers.wait(for: "the second answer") { $0.prefix(2) == ["ours", "lost"] }
@@ -260,7 +260,7 @@ struct SubjectEventTests {
             try await fleet.store.pool.script(
                 """
                 select gaia.enqueue('test.work.v1', '{"text": "x"}', 'k', delay => interval '1 ms', subject => 'user/1');
-                update gaia.job set created_at = created_at - interval '2 hours';
+                select fixture.age('job created', '2 hours');
                 """)
             let letters = try await fleet.mailbox.wait(for: "its event") { contents in
                 contents.events.contains { $0.type == "gaia.subject.done" }

@@ -367,7 +367,7 @@ struct LockClientTests {
                 insert into gaia.lock select * from backup where name = 'released';
                 insert into gaia.lock_waiter (name, number, holder, worker, epoch, request, until)
                 select name, token, holder, worker, epoch, request, now() from backup where name = 'handed-over';
-                delete from gaia.lock where name in ('lost', 'handed-over');
+                select fixture.lose_locks('{lost,handed-over}');
                 """)
             let lost = try await member.client.compareWithLedger(member.owner)
             #expect(lost.map(\.job.key).sorted() == ["handed-over", "lost"])

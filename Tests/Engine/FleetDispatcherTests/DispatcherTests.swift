@@ -167,7 +167,7 @@ struct DispatcherTests {
             try await eventually("the publisher to wait") { try await !fleet.store.pool.execute(waiters).isEmpty }
             #expect(recorder.runs.isEmpty)
             try await fleet.store.pool.script(
-                "update gaia.job set not_before = now(); update gaia.scheduled_job set due_at = now()")
+                "select fixture.expire('job delay'); select fixture.expire('scheduled row')")
             #expect(try await fleet.mailbox.reply("impatient").outcome == "succeeded")
             #expect(recorder.runs.count == 1)
         }

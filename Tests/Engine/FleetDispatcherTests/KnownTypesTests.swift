@@ -90,7 +90,7 @@ struct KnownTypesTests {
                 try await $0.script(
                     """
                     select gaia.enqueue_known('tests.work.v1', '{}', 'k');
-                    insert into gaia.waiter values ('tests', 'k', '\(fleet.mailbox.replyQueue)', 'waiter')
+                    select fixture.add_waiter('k', '\(fleet.mailbox.replyQueue)', 'waiter', subsystem => 'tests')
                     """)
             }
             #expect(try await fleet.mailbox.reply("waiter").outcome == "discarded")

@@ -80,7 +80,7 @@ struct PoolerTests {
             for process in [first, worker] { try process.signal(SIGKILL) }
             try await fleet.wait(until: "(select name = 'two' from gaia.leader)")
             #expect(try await fleet.holds("(select state = 'live' from gaia.worker)"))
-            try await fleet.store.pool.script("update gaia.worker set lease_until = renewed_at")
+            try await fleet.store.pool.script("select fixture.shorten_lease('0')")
             try await fleet.wait(until: "(select state = 'gone' from gaia.worker)")
         }
     }

@@ -355,7 +355,7 @@ struct RecoveryTests {
             // The ledger takes the job back, and the worker forgets it.
             try await fleet.stopMembers()
             try await fleet.place.withBroker { try await $0.purge("gaia.jobs.test") }
-            try await fleet.store.pool.script("delete from gaia.backlog")
+            try await fleet.store.pool.script("select fixture.lose_backlog_rows()")
             try await addWorker()
             try await runWithoutMessage("known")
 

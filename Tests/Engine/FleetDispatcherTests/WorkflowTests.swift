@@ -159,7 +159,7 @@ struct WorkflowTests {
                 return try await fleet.store.pool.execute(PostgresStatement(name: "open", sql: open)).isEmpty
             }
             #expect(try await fleet.job("tidy")?.wait == "waiting")
-            try await fleet.store.pool.script("update gaia.dependency set since = now() - interval '8 days'")
+            try await fleet.store.pool.script("select fixture.set_time('dependency added', now() - interval '8 days')")
             #expect(try await fleet.mailbox.result(of: "tidy").outcome == "succeeded")
         }
     }

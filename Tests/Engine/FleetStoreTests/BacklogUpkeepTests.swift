@@ -72,7 +72,7 @@ struct BacklogUpkeepTests {
             #expect(try await leader.store.due(atMost: 10).map(\.isForBacklog) == [true, false])
             let found = try await leader.store.readDueJobs(atMost: 10, payloadBytesMax: 100, isBacklogOnly: true)
             #expect(found.deliveries.map(\.job.key) == ["grouped"])
-            try await leader.ledger.pool.script("update gaia.subsystem set mode = 'fair'")
+            try await leader.ledger.pool.script("select fixture.force_mode('fair')")
             #expect(try await leader.store.due(atMost: 10).map(\.isForBacklog) == [true, true])
         }
     }
@@ -143,7 +143,7 @@ struct BacklogUpkeepTests {
             try await leader.stage()
             _ = try await leader.start("retried", by: leader.ledger.worker())
             try await leader.ledger.pool.script(
-                "update gaia.job set state = 'retrying', not_before = now() + '1 hour' where key = 'retried'")
+                "select fixture.back_off_jobs('1 hour', '{retried}')")
             try await leader.ledger.pool.withConnection { worker in
                 try await worker.script(
                     "begin; select gaia.settle('test', '{retried}', array[taken_at], true) from gaia.backlog where key = 'retried'"
@@ -163,7 +163,7 @@ struct BacklogUpkeepTests {
             try await leader.enqueue("refused", "next")
             try await leader.ledger.pool.script(
                 """
-                update gaia.job set state = 'discarded', finished_at = now(), payload_hash = '' where key = 'refused';
+                select fixture.set_payload_hash('', '{refused}'), fixture.end_jobs('discarded', '{refused}');
                 select gaia.settle('test', '{refused}', null, true)
                 """)
             #expect(try await leader.rows == ["refused blocked", "next new"])
@@ -175,7 +175,7 @@ struct BacklogUpkeepTests {
         try await Leader.with { leader in
             let (pool, options) = (leader.ledger.pool, "group_name => 'g', debounce => '1 hour'")
             let expire =
-                "update gaia.job set expires_at = now() where key in ('old', 'late'); select gaia.expire_jobs(9)"
+                "select fixture.expire('job expiry', '{old,late}'); select gaia.expire_jobs(9)"
             try await leader.enqueue("first")
             try await leader.enqueue("old", "late", options: options)
             try await leader.stage()
@@ -192,7 +192,7 @@ struct BacklogUpkeepTests {
     @Test("A debounced job starts although a job that it replaces is committed after its quiet time")
     func lateCommit() async throws {
         try await Leader.with { leader in
-            let endQuietTime = "update gaia.backlog set not_before = now() - interval '1 second'"
+            let endQuietTime = "select fixture.set_time('backlog delay', now() - interval '1 second')"
             let options = "group_name => 'g', debounce => '1 hour'"
             try await leader.ledger.pool.withConnection { application in
                 try await application.script("begin; select gaia.enqueue('test.do.v1', '{}', 'late', \(options))")
@@ -216,7 +216,7 @@ struct BacklogUpkeepTests {
             try await leader.enqueue("k")
             try await leader.stage()
             _ = try await leader.store.pick(Pick(subsystem: "test", types: nil, owner: worker, id: "p", wanted: 1))
-            try await ledger.pool.script("update gaia.backlog set taken_at = taken_at - interval '1 hour'")
+            try await ledger.pool.script("select fixture.age('backlog taken', '1 hour')")
             let sweep = "select gaia.sweep_backlog('test')"
             if isSweepFirst {
                 _ = try await ledger.pool.overlap(sweep) { try await ledger.claim(Ledger.request("k"), by: worker) }
@@ -289,8 +289,8 @@ struct BacklogUpkeepTests {
             try await leader.stage()
             try await leader.ledger.pool.script(
                 """
-                insert into gaia.limit_rule (name, concurrency) values ('x', 1);
-                insert into gaia.pause (scope) values ('test.other.v1');
+                select gaia.limit_set('x', concurrency => 1);
+                select fixture.add_pauses('{test.other.v1}');
                 select gaia.await_limits('test', '{paused,free}', '{x,x}', '{1,1}', '{0,0}');
                 select gaia.forget_waits('test')
                 """)
@@ -308,7 +308,7 @@ struct BacklogUpkeepTests {
             _ = try await leader.ledger.complete(
                 "failed", ownership, .discard(JobFailure(.permanent, code: "no", message: "no")))
             try await leader.store.settle([delivery], isPublished: true)
-            try await leader.ledger.pool.script("update gaia.job set finished_at = finished_at - interval '1 year'")
+            try await leader.ledger.pool.script("select fixture.age('job finished', '1 year')")
             #expect(try await leader.store.retainAll(term: leader.term) == 0)
             try await leader.store.sweepBacklog(of: "test", term: leader.term)
             #expect(try await leader.rows == ["failed blocked", "next behind"])
@@ -330,7 +330,7 @@ struct BacklogUpkeepTests {
                 """
                 update gaia.job set epoch = 0 where key = 'first';
                 select gaia.publish_now('test', 'first');
-                update gaia.backlog set taken_at = taken_at - interval '1 minute'
+                select fixture.age('backlog taken', '1 minute')
                 """)
             try await leader.stage()
             #expect(try await leader.store.sweepBacklog(of: "test", term: leader.term) == 1)
@@ -347,7 +347,7 @@ struct BacklogUpkeepTests {
             try await leader.stage()
             try await leader.ledger.pool.script(
                 """
-                insert into gaia.subject_weight values ('test', 'zoe', 2);
+                select fixture.add_weight('zoe', 2);
                 select gaia.limit_set('subject.test.zoe', 100)
                 """)
             let (_, delivery) = try await leader.start("running", by: leader.ledger.worker())
@@ -372,7 +372,7 @@ struct BacklogUpkeepTests {
                 """)
             try await leader.enqueue("ran", options: "group_name => 'g', debounce => '1 hour'")
             try await leader.stage()
-            try await leader.ledger.pool.script("update gaia.backlog set not_before = now() where key = 'ran'")
+            try await leader.ledger.pool.script("select fixture.expire('backlog delay', '{ran}')")
             let (ownership, delivery) = try await leader.start("ran", by: leader.ledger.worker())
             _ = try await leader.ledger.complete("ran", ownership, .succeed(output: #""secret""#))
             try await leader.store.settle([delivery], isPublished: true)

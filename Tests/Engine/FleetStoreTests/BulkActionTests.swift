@@ -119,11 +119,11 @@ struct BulkActionTests {
             try await ledger.end("true", as: "discarded")
             try await ledger.pool.script(
                 #"""
-                insert into gaia.step (subsystem, key, name, number, kind, state, output, token, started_at)
-                select subsystem, key, 'mail', 1, 'step', 'succeeded', '1', 1, now() from gaia.job;
-                update gaia.job
-                set steps = 1, finished_at = now() - right(key, 1)::int * interval '1 minute',
-                    payload = case key when 'k-4' then '{"a":"\u0000"}' else '{"b":1,"c":1.50}' end
+                select fixture.add_step(key, 'mail', 1, '1', finished_at => null) from gaia.job;
+                select fixture.set_step_usage(new_steps => 1, keys => array[key]),
+                    fixture.set_time('job finished', now() - right(key, 1)::int * interval '1 minute', array[key]),
+                    fixture.set_payload(case key when 'k-4' then '{"a":"\u0000"}' else '{"b":1,"c":1.50}' end, array[key])
+                from gaia.job
                 """#)
             let id = try await store.addBulkAction(
                 .retry, on: JobFilter(), by: "ada", patch: RawJSON(#"{"b":null,"a":[2]}"#),
@@ -185,7 +185,7 @@ struct BulkActionTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.add(700, to: "acme")
             try await ledger.end("key = 'acme-1'", as: "indeterminate")
-            try await ledger.pool.script("update gaia.job set is_cleanup = true where key = 'acme-2'")
+            try await ledger.pool.script("select fixture.mark_cleanup('{acme-2}')")
             let id = try await ledger.pool.withConnection { application in
                 try await application.script(
                     "begin; select gaia.enqueue_known('test.do.v1', '{}', 'late', subject => 'acme')")
@@ -268,7 +268,8 @@ struct BulkActionTests {
             let call = StepWrite.call(document: #"{"type": "test.do.v1", "payload": {}, "key": "child"}"#)
             try await ledger.store.playAttempt("first", ["call": call], then: .suspend)
             try await ledger.add(1, to: "second")
-            try await ledger.pool.script("update gaia.job set group_name = 'g' where key <> 'child'")
+            try await ledger.pool.script(
+                "select fixture.set_group('g', array(select key from gaia.job where key <> 'child'))")
             for key in ["second-1", "child", "first"] { try await ledger.end("key = '\(key)'", as: "discarded") }
             _ = try await ledger.count(.retry, JobFilter())
             #expect(
@@ -282,7 +283,7 @@ struct BulkActionTests {
     func retriedRun() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.store.seedBacklog("b", "c", "a", group: "order")
-            try await ledger.pool.script("update gaia.job set run = 'r'")
+            try await ledger.pool.script("select fixture.set_run('r')")
             _ = try await ledger.store.cancelRun("r", reason: "stop")
             #expect(try await ledger.store.retryRun("r").retried == 3)
             #expect(try await ledger.lines("select key from gaia.backlog order by position") == ["b", "c", "a"])
@@ -298,7 +299,7 @@ struct BulkActionTests {
             try await ledger.add(2, to: "acme")
             try await ledger.end("key = 'acme-1'", as: "discarded")
             let (retry, cancel) = try await (ledger.start(.retry, JobFilter()), ledger.start(.cancel, JobFilter()))
-            try await ledger.pool.script("update gaia.timeline set database_oid = 1")
+            try await ledger.pool.script("select fixture.pretend_restore()")
             if isNoticed { try await ledger.store.checkTimeline() }
             try await ledger.lead()
             #expect(try await ledger.progress(retry) == "stopped 0+0/1")
@@ -323,7 +324,7 @@ struct BulkActionTests {
             for _ in 1...2 { try await ledger.lead() }
             #expect(try await ledger.progress(failed) == "failed 1+0/2")
 
-            try await ledger.pool.script("update gaia.timeline set database_oid = 1")
+            try await ledger.pool.script("select fixture.pretend_restore()")
             try await ledger.store.checkTimeline()
             #expect(try await ledger.store.startBulkAction(counted, by: "ada"))
             try await ledger.lead()
@@ -338,7 +339,10 @@ struct BulkActionTests {
             try await ledger.add(3, to: "k")
             try await ledger.end("true", as: "discarded")
             try await ledger.pool.script(
-                "update gaia.job set finished_at = now() - right(key, 1)::int * interval '1 second', is_cleanup = key = 'k-3'"
+                """
+                select fixture.mark_cleanup('{k-3}');
+                select fixture.set_time('job finished', now() - right(key, 1)::int * interval '1 second', array[key]) from gaia.job
+                """
             )
             _ = try await ledger.count(.retry, JobFilter())
             #expect(try await ledger.lines("select key from gaia.bulk_job order by place") == ["k-2", "k-1", "k-3"])
@@ -378,7 +382,7 @@ struct BulkActionTests {
             #expect(try await !store.startBulkAction(ids[1], by: "ada"))
             try await ledger.lead()
             #expect(try await store.startBulkAction(ids[1], by: "ada", atMost: 2))
-            try await ledger.pool.script("update gaia.bulk_action set changed_at = now() - interval '2 hours'")
+            try await ledger.pool.script("select fixture.set_time('bulk action changed', now() - interval '2 hours')")
             #expect(try await !store.startBulkAction(ids[2], by: "ada"))
             try await ledger.lead()
             #expect(try await ledger.progress(ids[1]) == "done 2+0/2")
@@ -404,10 +408,9 @@ extension Ledger {
     fileprivate func end(_ condition: String, as state: String) async throws {
         try await pool.script(
             """
-            update gaia.job
-            set state = '\(state)', finished_at = now(), waits_for = null, not_before = null, payload_hash = sha256('{}'),
-                errors = '[{"kind": "permanent", "code": "broken", "message": "broken"}]'
-            where \(condition)
+            select fixture.set_errors('[{"kind": "permanent", "code": "broken", "message": "broken"}]', keys),
+                fixture.end_unstaged_jobs('\(state)', keys)
+            from (select array(select key from gaia.job where \(condition))) selected (keys)
             """)
     }
 

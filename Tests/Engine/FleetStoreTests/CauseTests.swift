@@ -51,11 +51,11 @@ struct CauseTests {
             """
             select gaia.enqueue('test.do.v1', '{"url": "https://me:secret@\(host)/a"}', '\(name)-' || n)
             from generate_series(1, \(count)) n;
-            delete from gaia.scheduled_job;
-            update gaia.job
-            set state = 'discarded', payload_hash = sha256('{}'), not_before = null, claimed_at = now(), finished_at = now(),
-                errors = '[{"kind": "permanent", "code": "\(code)", "message": "\(message)"}]'
-            where key like '\(name)-%'
+            select fixture.lose_scheduled_rows();
+            select fixture.set_time('job claimed', now(), keys),
+                fixture.set_errors('[{"kind": "permanent", "code": "\(code)", "message": "\(message)"}]', keys),
+                fixture.end_unstaged_jobs('discarded', keys)
+            from (select array(select key from gaia.job where key like '\(name)-%')) selected (keys)
             """)
     }
 
@@ -81,7 +81,7 @@ struct CauseTests {
             try await discard(ledger, "other", 4, host: "b.example:8080", "our API key has expired")
             try await discard(ledger, "code", 1, code: "mail", "no")
             try await ledger.pool.script(
-                "update gaia.discarded_job set at = at - interval '150 minutes' where key = 'key-1'")
+                "select fixture.age('discard listed', '150 minutes', '{key-1}')")
             #expect(try await store.discardedGroups(subgroupsMax: 3).map(\.subgroups.count) == [0, 0, 0])
             while try await ledger.lines("select gaia.assign_subgroups()::text") == ["true"] {}
             let groups = try await store.discardedGroups(subgroupsMax: 3)
@@ -102,7 +102,7 @@ struct CauseTests {
             #expect(try await store.discardedGroups(atMost: 1).map(\.count) == [4])
             #expect(try await store.discardedGroups(of: "test.do.v1").map(\.count) == [4, 2, 1])
 
-            try await ledger.pool.script("delete from gaia.discarded_job")
+            try await ledger.pool.script("select fixture.lose_discard_list()")
             while try await store.foldCauses() {}
             #expect(try await ledger.lines("select name from gaia.cause_count").isEmpty)
         }
@@ -113,11 +113,10 @@ struct CauseTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.pool.script(
                 """
-                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, not_before)
-                select 'test', 'k', string_agg(md5(n::text), ''), 'scheduled', 1, '{"url": "http://a.example"}', '', now()
+                select fixture.add_job('k', 'scheduled', type => string_agg(md5(n::text), ''), payload => '{"url": "http://a.example"}',
+                    not_before => now())
                 from generate_series(1, 80) n;
-                update gaia.job
-                set state = 'discarded', finished_at = now(), errors = jsonb_build_array(gaia.error_of('test', 'k', 'deadline', 0, null))
+                select fixture.set_errors(jsonb_build_array(gaia.error_of('test', 'k', 'deadline', 0, null))), fixture.end_jobs('discarded')
                 """)
             while try await ledger.store.foldCauses() {}
             #expect(try await ledger.store.discardedGroups().map { "\($0.host) \($0.count)" } == [" 1"])
@@ -134,8 +133,8 @@ struct CauseTests {
             try await ledger.pool.script(
                 """
                 select gaia.declare_people('test.do.v1', 'id', list => 'to');
-                update gaia.job set subject = 'ada' where key = 'k-1';
-                update gaia.job set payload = '{"to": [{"id": "ada"}, {"id": "bo"}]}' where key = 'k-2'
+                select fixture.set_subject('ada', '{k-1}');
+                select fixture.set_payload('{"to": [{"id": "ada"}, {"id": "bo"}]}', '{k-2}')
                 """)
             _ = try await store.beginErasure(of: "ada", patience: testTimeout)
             #expect(try await store.eraseJobs(of: "ada", patience: testTimeout).erased == 2)
@@ -154,7 +153,7 @@ struct CauseTests {
             let owned = try await ledger.own("a", by: ledger.worker())
             let failure = JobFailure(.unsafe, code: "unsure", message: "")
             _ = try await ledger.complete("a", owned, .markIndeterminate(failure))
-            try await ledger.pool.script("update gaia.job set subject = 'ada'")
+            try await ledger.pool.script("select fixture.set_subject('ada')")
             _ = try await ledger.store.beginErasure(of: "ada", patience: testTimeout)
             #expect(try await ledger.store.eraseJobs(of: "ada", patience: testTimeout).erased == 1)
             #expect(try await ledger.store.overview().indeterminateJobs == 0)

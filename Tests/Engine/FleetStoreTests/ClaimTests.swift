@@ -53,7 +53,7 @@ struct ClaimTests {
             let worker = try await ledger.worker()
             _ = try await ledger.complete("k", ledger.own("k", by: worker), .handBack)
             let first = """
-                update gaia.job set state = 'running', worker = \(worker.worker), epoch = \(worker.epoch), token = token + 1
+                select fixture.start_jobs(\(worker.worker), \(worker.epoch))
                 """
             let answer = try await ledger.pool.overlap(first) {
                 try await ledger.claim(Ledger.request("k"), by: worker)
@@ -72,9 +72,7 @@ struct ClaimTests {
                 bytes: UInt64(payload.utf8.count),
                 replyTo: nil, correlationID: nil, failure: JobFailure(.permanent, code: "unknown-type", message: ""))
             let claiming = """
-                insert into gaia.worker (id, name, host, process_id, version, subsystems, slots, lease_until)
-                values (99, 'young', 'here', 1, '', '{test}', 1, now() + interval '1 hour');
-                update gaia.job set state = 'running', worker = 99, epoch = 1, token = token + 1
+                select fixture.start_jobs(fixture.add_worker('young', '{test}'), 1)
                 """
             _ = try await ledger.pool.overlap(claiming) { try await ledger.store.refuse(message, worker: "w") }
             #expect(try await ledger.record("k").state == "running")
@@ -87,7 +85,7 @@ struct ClaimTests {
             try await ledger.pool.script(
                 """
                 select gaia.enqueue('test.do.v1', '{}', 'k', run => 'r');
-                update gaia.job set payload_hash = sha256('{}');
+                select fixture.set_payload_hash(sha256('{}'));
                 select gaia.cancel_run('r')
                 """)
             let worker = try await ledger.worker()
@@ -263,7 +261,7 @@ struct ClaimTests {
         try await Ledger.with { ledger in
             let (late, other) = (try await ledger.worker(), try await ledger.worker())
             try await ledger.own("k", by: late)
-            try await ledger.pool.script("update gaia.worker set lease_until = now() - interval '1 day'")
+            try await ledger.pool.script("select fixture.set_time('worker lease', now() - interval '1 day')")
             #expect(try await ledger.claim(Ledger.request("k"), by: other).word == "parked")
             #expect(
                 try await ledger.store.renew(late, lease: .seconds(60), load: WorkerLoad(busy: 1), draining: false))

@@ -115,7 +115,7 @@ struct CleanupTests {
             try await ledger.run("a", to: Self.failure)
             #expect(try await ledger.woken("report") == ["blocked"])
             _ = try await ledger.store.retry(Ledger.identity("a"))
-            try await ledger.pool.script("delete from gaia.wake")
+            try await ledger.pool.script("select fixture.lose_wakes()")
             try await ledger.run("b", to: Self.success)
             #expect(try await ledger.woken("report", "tidy") == ["waiting", "waiting"])
             try await ledger.run("a", to: Self.failure)
@@ -161,7 +161,7 @@ struct CleanupTests {
             // The child needs another payload than its caller.
             try await ledger.pool.script(
                 """
-                update gaia.job set payload = '{}' where key = 'caller';
+                select fixture.set_payload('{}', '{caller}');
                 select gaia.write_step('test', 'caller', \(attempt.token), 'call', 'it',
                     '{"type": "test.do.v1", "key": "child", "payload": {"n": 1}}', null, false)
                 """)
@@ -170,7 +170,7 @@ struct CleanupTests {
                 // It runs once more. The child was sent by somebody else, so it is not cancelled.
                 _ = try await ledger.store.cancel(Ledger.identity("caller"), reason: "no")
                 #expect(try await ledger.woken("tidy") == ["waiting"])
-                try await ledger.pool.script(#"update gaia.job set payload = '{"n":1}' where key = 'caller'"#)
+                try await ledger.pool.script(#"select fixture.set_payload('{"n":1}', '{caller}')"#)
                 try await ledger.run("caller", to: .cancel(JobFailure(.permanent, code: "cancelled", message: "no")))
             }
             #expect(try await ledger.woken("tidy") == ["waiting"])
@@ -187,15 +187,14 @@ struct CleanupTests {
         try await Ledger.with { ledger in
             try await ledger.pool.script(
                 """
-                insert into gaia.cron (name, expression, zone, type, payload, next_at)
-                values ('year', '0 0 1 1 *', 'UTC', 'test.do.v1', '{}', '2999-01-01 00:00Z')
+                select fixture.add_schedule('year', '0 0 1 1 *', '2999-01-01 00:00Z')
                 """)
             let ticks = [
                 "future": "year/2999-01", "past": "year/2001-01", "unknown": "other/2999-01", "wrong": "year/2999-13",
             ]
             for (key, tick) in ticks { try await ledger.send(key, after: ["test/cron/\(tick)-01T00:00Z"]) }
             try await ledger.send("tidy", after: [Upstream("test/missing", always: true)])
-            try await ledger.pool.script("update gaia.dependency set since = now() - interval '8 days'")
+            try await ledger.pool.script("select fixture.set_time('dependency added', now() - interval '8 days')")
             #expect(
                 try await ledger.woken("future", "past", "unknown", "wrong", "tidy")
                     == ["waiting", "cancelled", "cancelled", "cancelled", "scheduled"])
@@ -208,13 +207,13 @@ struct CleanupTests {
             try await ledger.send("k", after: ["test/slow"])
             try await ledger.pool.script(
                 """
-                update gaia.dependency set since = now() - interval '8 days';
+                select fixture.set_time('dependency added', now() - interval '8 days');
                 insert into gaia.queue_wait (subsystem, since, messages, held) values ('test', now() - interval '8 days', 1, 0)
                 """)
             #expect(try await ledger.woken("k") == ["waiting"])
             // The queue has only messages that were sent after that week.
             try await ledger.pool.script(
-                "update gaia.queue_wait set since = now(); select gaia.wake_dependents('test', 'slow')")
+                "select fixture.set_time('queue wait began', now()); select gaia.wake_dependents('test', 'slow')")
             #expect(try await ledger.woken("k") == ["cancelled"])
         }
     }

@@ -293,12 +293,12 @@ struct CompletionTests {
             let (parking, ending) = try await ledger.pool.withTransaction { session in
                 // The same waiter in an open transaction blocks the repeat after it has read the job and before it commits.
                 try await session.script(
-                    "insert into gaia.waiter (subsystem, key, reply_to, correlation_id) values ('test', 'k', 'r', 'k')")
+                    "select fixture.add_waiter('k', 'r', 'k')")
                 let parking = Task { try await ledger.store.classify([Ledger.request("k", replyTo: "r")], by: other) }
                 try await eventually("the parking to wait") { try await Self.blocked(ledger) == 1 }
                 let ending = Task { try await ledger.complete("k", owned, .succeed(output: "7")) }
                 try await eventually("both to wait") { try await Self.blocked(ledger) == 2 }
-                try await session.script("delete from gaia.waiter")
+                try await session.script("select fixture.lose_waiters()")
                 return (parking, ending)
             }
             #expect(try await parking.value.first?.word == "parked")

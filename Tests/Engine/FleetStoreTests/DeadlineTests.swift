@@ -43,7 +43,7 @@ struct DeadlineTests {
             let first = try #require(
                 try await ledger.claim(Ledger.request("k", deadline: Self.length), by: worker).ownership)
             _ = try await ledger.complete("k", first, .snooze(delay: .zero))
-            try await ledger.pool.script("update gaia.job set deadline_at = now()")
+            try await ledger.pool.script("select fixture.expire('job deadline')")
             #expect(try await ledger.claim(Ledger.request("k"), by: worker).word == "ended as discarded")
             let record = try await ledger.record("k")
             #expect(record.attempt == 0 && record.errors.contains(#""code": "deadline""#))

@@ -21,16 +21,16 @@ struct DemandTests {
             try await ledger.store.seedBacklog("d", group: "d", debounce: "1 hour")
             let steps: [(script: String, ready: Int)] = [
                 ("select gaia.enqueue('test.work.v1', '{}', 'later', '1 hour')", 8),
-                ("update gaia.backlog set not_before = now() where key = 'd'", 9),
+                ("select fixture.expire('backlog delay', '{d}')", 9),
                 ("select gaia.limit_set('subject.test.*', concurrency => 2)", 6),
-                ("update gaia.lane set opens_at = now() where subject = 'a'", 6),
+                ("select fixture.expire('lane wait', '{a}')", 6),
                 ("select gaia.limit_set('type.test.work.v1', 1, 3)", 5),
-                ("insert into gaia.pause values ('test.work.v1')", 2),
+                ("select fixture.add_pauses('{test.work.v1}')", 2),
                 ("select gaia.limit_set('x', 0.001, 1)", 2),
                 ("select gaia.await_limits('test', '{b1,b2,b3}', '{x,x,x}', '{1,1,1}', '{1h,1h,1h}')", 0),
                 ("select gaia.limit_set('x', concurrency => 1), gaia.forget_waits('test')", 1),
                 ("select gaia.limit_close('x', '1 hour')", 0),
-                ("delete from gaia.pause", 3),
+                ("select fixture.lose_pauses()", 3),
                 ("select gaia.limit_set('subsystem.test', concurrency => 2)", 2),
             ]
             for step in steps {
@@ -50,21 +50,22 @@ struct DemandTests {
         try await Ledger.with { ledger in
             #expect(try await ledger.store.demand(of: "test", queued: nil) == nil)
             #expect(try await demand(ledger, messages: 5_000_000).ready == Demand.countMax)
-            let aging = "update gaia.queue_wait set since = since - interval '1 hour'"
+            let aging = "select fixture.age('queue wait began', '1 hour')"
             #expect(try await demand(ledger, messages: 7, after: aging).oldestSeconds >= 3_600)
             #expect(try await demand(ledger).oldestSeconds == 0)
             #expect(try await demand(ledger, messages: 7).oldestSeconds == 0)
             _ = try await ledger.worker()
             #expect(try await demand(ledger).ready == 7, "the new worker has not reported them yet")
             let load = #"{"test": {"busy": 2, "waiting": 3, "waited_ms": 7200000}}"#
-            let held = try await demand(ledger, messages: 7, after: "update gaia.worker set busy = 2, load = '\(load)'")
+            let held = try await demand(
+                ledger, messages: 7, after: "select fixture.report_load('\(load)', new_busy => 2)")
             #expect(held.ready == 10 && held.running == 2 && held.oldestSeconds == 7_200)
             let limiting = """
                 insert into gaia.job_type values ('test.work.v1', '', '{}', 1, 1, true);
                 select gaia.limit_set('type.test.work.v1', concurrency => 4)
                 """
             #expect(try await demand(ledger, messages: 7, after: limiting).ready == 4)
-            let paused = try await demand(ledger, messages: 7, after: "insert into gaia.pause values ('*')")
+            let paused = try await demand(ledger, messages: 7, after: "select fixture.add_pauses('{*}')")
             #expect(paused.ready == 0 && paused.running == 2 && paused.oldestSeconds == 0)
         }
     }

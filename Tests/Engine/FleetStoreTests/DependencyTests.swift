@@ -72,7 +72,7 @@ struct DependencyTests {
             try await ledger.add("b", after: ["test/a"])
             try await ledger.add("c", after: ["test/b"])
             try await ledger.pool.script(
-                "update gaia.job set expires_at = now() where key = 'b'; select gaia.expire_jobs(9)")
+                "select fixture.expire('job expiry', '{b}'); select gaia.expire_jobs(9)")
             #expect(try await ledger.reviewed("b") == "discarded")
             #expect(try await ledger.lines("select state from gaia.dependency order by key") == ["closed", "blocked"])
             _ = try await ledger.store.retry(Ledger.identity("b"))
@@ -134,13 +134,13 @@ struct DependencyTests {
             try await ledger.add("cancelled", after: [])
             try await ledger.end("dropped", .discard(Self.failure))
             try await ledger.end("resolved", .markIndeterminate(Self.failure))
-            try await ledger.pool.script("update gaia.dependency set since = now() - interval '167 hours'")
+            try await ledger.pool.script("select fixture.set_time('dependency added', now() - interval '167 hours')")
             for cause in causes { #expect(try await ledger.reviewed("1-\(cause)") == "waiting") }
 
             _ = try await ledger.store.cancel(Ledger.identity("cancelled"), reason: "no")
             _ = try await ledger.store.dropDiscarded([Ledger.identity("dropped")])
             _ = try await ledger.store.resolve(Ledger.identity("resolved"), as: .discarded, reason: "")
-            try await ledger.pool.script("update gaia.dependency set since = now() - interval '169 hours'")
+            try await ledger.pool.script("select fixture.set_time('dependency added', now() - interval '169 hours')")
             for cause in causes {
                 #expect(try await ledger.reviewed("0-\(cause)") == "cancelled")
                 #expect(try await ledger.record("1-\(cause)").errors.contains("it waited for test/\(cause)"))
@@ -222,7 +222,7 @@ struct DependencyTests {
                 _ = try await ledger.store.cancel(Ledger.identity(key), reason: "no")
             }
             try await ledger.add("b", after: ["test/a"])
-            try await ledger.pool.script("update gaia.cancellation set requested_at = now() - interval '8 days'")
+            try await ledger.pool.script("select fixture.set_time('cancel requested', now() - interval '8 days')")
             try await ledger.store.retainRest(Retention(), term: ledger.store.beginTerm(name: "d"))
             #expect(try await ledger.lines("select key from gaia.cancellation") == ["b"])
         }
@@ -238,8 +238,8 @@ struct DependencyTests {
             try await ledger.end("replaced", .succeed(output: "1"))
             try await ledger.pool.script(
                 """
-                update gaia.dead_letter set at = now() - interval '8 days' where key in ('needed', 'old');
-                update gaia.job set finished_at = finished_at - interval '8 days'; delete from gaia.scheduled_job
+                select fixture.set_time('dead letter listed', now() - interval '8 days', '{needed,old}');
+                select fixture.age('job finished', '8 days'); select fixture.lose_scheduled_rows()
                 """)
             _ = try await ledger.store.retainAll(term: term)
             try await ledger.store.retainRest(Retention(), term: term)
@@ -257,7 +257,7 @@ struct DependencyTests {
             _ = try await ledger.store.schedule([
                 JobDocument(job: request, payload: Ledger.request("b").payload, delay: .zero, after: ["test/a"])
             ])
-            try await ledger.pool.script("update gaia.job set created_at = now() - interval '3 days'")
+            try await ledger.pool.script("select fixture.set_time('job created', now() - interval '3 days')")
             try await ledger.end("a", .succeed(output: "1"))
             #expect(try await ledger.reviewed("b") == "due")
             try await ledger.end("b", isIndeterminate ? .markIndeterminate(Self.failure) : .discard(Self.failure))
@@ -294,7 +294,7 @@ struct DependencyTests {
         try await Ledger.with { ledger in
             func kept() async throws -> [String] {
                 try await ledger.pool.script(
-                    "update gaia.job set finished_at = finished_at - interval '8 days'; delete from gaia.scheduled_job")
+                    "select fixture.age('job finished', '8 days'); select fixture.lose_scheduled_rows()")
                 _ = try await ledger.store.retainAll(term: ledger.store.beginTerm(name: "d"))
                 return try await ledger.lines("select key from gaia.job order by 1")
             }
@@ -395,7 +395,7 @@ struct DependencyTests {
             #expect(await refusal(old, [Self.job("x")], after: ["test/report"]) == "workflow.invalid")
             try await old.enqueue([Self.job("child-1")], before: "test/report")
 
-            try await ledger.pool.script("update gaia.worker set epoch = epoch + 1 where id = \(first.worker)")
+            try await ledger.pool.script("select fixture.raise_epoch(1, \(first.worker))")
             #expect(await refusal(old, [Self.job("x")]) == "claim.lost")
             let attempt = try await ledger.own("parent", by: second)
             #expect(await refusal(old, [Self.job("x")]) == "claim.lost")
@@ -424,8 +424,8 @@ struct DependencyTests {
             try await ledger.store.checkTimeline()
             try await ledger.pool.script(
                 """
-                update gaia.timeline set database_oid = 1, noticed_at = now() - interval '1 hour';
-                update gaia.leader set renewed_at = now() - interval '1 hour'
+                select fixture.pretend_restore(), fixture.set_time('timeline noticed', now() - interval '1 hour');
+                select fixture.set_time('leader renewed', now() - interval '1 hour')
                 """)
             try await arrive("report", publishedAgo: .seconds(60))
             try await arrive("plain", publishedAgo: .seconds(7_200))
@@ -492,7 +492,7 @@ struct DependencyTests {
                 #expect(try await ledger.reviewed("small") == "due")
 
                 try await ledger.add("last", after: (1...count).map { "test/k\($0)" })
-                try await pool.script("delete from gaia.wake")
+                try await pool.script("select fixture.lose_wakes()")
                 try await ledger.end("plain", .succeed(output: "1"))
                 #expect(try await ledger.lines("select key from gaia.wake") == [])
                 let owner = try await ledger.worker()

@@ -31,7 +31,7 @@ struct DiscardedJobTests {
             // An old request to cancel it, or its age of a month, must not end it.
             try await ledger.pool.script(
                 """
-                insert into gaia.cancellation (subsystem, key, reason) values ('test', 'k', 'stop');
+                select fixture.add_cancellation('k', 'stop');
                 update gaia.job set created_at = now() - interval '30 days',
                     deadline = '1 day', deadline_at = now() - interval '29 days', retried_at = null;
                 """)
@@ -90,7 +90,7 @@ struct DiscardedJobTests {
             #expect(try await ledger.store.dropDiscarded([Ledger.identity("dropped")]) == 1)
             #expect(try await ledger.store.discardedGroups().map(\.message) == ["old"])
             #expect(try await ledger.record("dropped").state == "discarded")
-            try await ledger.pool.script("update gaia.job set finished_at = now() - interval '31 days'")
+            try await ledger.pool.script("select fixture.set_time('job finished', now() - interval '31 days')")
             _ = try await ledger.store.retainAll(term: term)
             #expect(try await ledger.store.discardedGroups().isEmpty)
         }

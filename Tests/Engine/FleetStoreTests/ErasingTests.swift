@@ -139,7 +139,7 @@ struct ErasingTests {
             let enqueue = #"select gaia.enqueue('test.do.v1', '{"secret": 1}', 'k', subject => 'zoe')"#
             try await ledger.pool.script(enqueue)
             #expect(try await Self.erase("zoe", ledger) == 1)
-            try await ledger.pool.overlap("delete from gaia.job; delete from gaia.scheduled_job") {
+            try await ledger.pool.overlap("select fixture.lose_jobs(); select fixture.lose_scheduled_rows()") {
                 try await ledger.pool.script(enqueue)
             }
             #expect(try await ledger.lines("select state || ' ' || payload from gaia.job") == ["cancelled {}"])
@@ -151,9 +151,9 @@ struct ErasingTests {
         try await Ledger.with { ledger in
             try await ledger.store.put(
                 CronSchedule(name: "n", expression: CronExpression("@yearly"), type: "test.do.v1", payload: "{}"))
-            try await ledger.pool.script("update gaia.cron set subject = 'zoe'")
+            try await ledger.pool.script("select fixture.set_schedule_subject('zoe')")
             _ = try await Self.erase("zoe", ledger)
-            _ = try await ledger.pool.overlap("update gaia.cron set subject = 'ben'") {
+            _ = try await ledger.pool.overlap("select fixture.set_schedule_subject('ben')") {
                 try await ledger.store.eraseSchedules()
             }
             #expect(try await ledger.lines("select subject from gaia.cron") == ["ben"])
@@ -170,8 +170,8 @@ struct ErasingTests {
             try await ledger.pool.script(
                 """
                 select gaia.record_step('test/parent', \(parent.token), 's');
-                update gaia.step set kind = 'call', child_subsystem = 'test', child_key = 'called', output = '"secret"';
-                update gaia.job set replaced_by = 'ran', people = array[hashtextextended('zoe', 0)], is_called = true
+                select fixture.turn_steps_into_calls('called', '"secret"');
+                update gaia.job set replaced_by = 'ran', people = array[hashtextextended('zoe', 0)]
                 where key = 'called'
                 """)
             _ = try await Self.erase("zoe", ledger)

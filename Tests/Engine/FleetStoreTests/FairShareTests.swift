@@ -27,8 +27,8 @@ private struct Slots {
     func pass(seconds: Int) async throws {
         try await ledger.pool.script(
             """
-            update gaia.backlog set taken_at = taken_at - interval '\(seconds) s';
-            update gaia.lane set charged_at = charged_at - interval '\(seconds) s';
+            select fixture.age('backlog taken', '\(seconds) s');
+            select fixture.age('lane charged', '\(seconds) s');
             """)
     }
 
@@ -37,7 +37,7 @@ private struct Slots {
         let picked = "from gaia.backlog where state = 'taken' and subject = '\(subject)'"
         try await ledger.pool.script(
             """
-            update gaia.job set state = 'succeeded', finished_at = now() where key in (select key \(picked));
+            select fixture.end_jobs('succeeded', array(select key \(picked)));
             select gaia.settle('test', array_agg(key), array_agg(taken_at), true) \(picked);
             """)
     }

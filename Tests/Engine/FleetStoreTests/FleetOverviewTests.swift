@@ -28,8 +28,7 @@ struct FleetOverviewTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.pool.script(
                 """
-                insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-                select 'test', 'k-' || n, now(), 'retry' from generate_series(1, \(FleetOverview.countMax + 2_000)) n
+                select fixture.add_scheduled_row('k-' || n, 'retry') from generate_series(1, \(FleetOverview.countMax + 2_000)) n
                 """)
             let overview = try await ledger.store.overview()
             #expect((overview.scheduledJobs, overview.overdue) == (10_000, 10_000))

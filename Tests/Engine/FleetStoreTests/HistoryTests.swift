@@ -59,8 +59,8 @@ struct HistoryTests {
             try await ledger.own("running", by: worker)
             try await ledger.pool.script(
                 """
-                insert into gaia.erased_person (hash) values (sha256('zoe'));
-                update gaia.job set subject = 'zoe', payload = payload
+                select fixture.list_as_erased('zoe'), fixture.set_subject('zoe');
+                select fixture.set_payload(payload, array[key]) from gaia.job
                 """)
             #expect(try await Self.outcomes(ledger) == OutcomeCounts(discarded: 1, cancelled: 1, indeterminate: 1))
         }

@@ -75,7 +75,7 @@ struct JobLogTests {
         try await Ledger.with { ledger in
             let owner = try await ledger.worker()
             try await Self.write(1...3, try await ledger.own("k", by: owner).token, owner, ledger)
-            try await ledger.pool.script("delete from gaia.job")
+            try await ledger.pool.script("select fixture.lose_jobs()")
             try await Self.write(1...1, try await ledger.own("k", by: owner).token, owner, ledger)
             #expect(try await Self.numbers(ledger) == [1])
         }
@@ -87,11 +87,10 @@ struct JobLogTests {
             let term = try await ledger.store.beginTerm(name: "d")
             try await ledger.pool.script(
                 """
-                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, finished_at, output)
-                select 'test', n, 'test.do.v1', 'succeeded', 1, '{}', 'x', now() - interval '30 days', 'null'
-                from generate_series(1, 300) n;
-                update gaia.job set kept_from = finished_at;
-                insert into gaia.job_log select subsystem, key, 9000, 1, 9000, now(), 1, 'info', 'last' from gaia.job
+                select fixture.add_job(n::text, 'succeeded', payload_hash => 'x', output => 'null',
+                    finished_at => ended, kept_from => ended)
+                from generate_series(1, 300) n, (select now() - interval '30 days') job (ended);
+                select fixture.add_log_line(key, 9000, 'last') from gaia.job
                 """)
             let range = try #require(try await ledger.store.retentionRanges().first)
             #expect(try await ledger.store.retain(range, Retention(), term: term).deleted == 50)
@@ -105,7 +104,7 @@ struct JobLogTests {
         try await Ledger.with { ledger in
             let owner = try await ledger.worker()
             let token = try await ledger.own("k", by: owner).token
-            try await ledger.pool.script("update gaia.job set subject = 'ada'")
+            try await ledger.pool.script("select fixture.set_subject('ada')")
             try await Self.write(1...2, token, owner, ledger)
             _ = try await ledger.store.beginErasure(of: "ada", patience: testTimeout)
             try await Self.write(3...4, token, owner, ledger)

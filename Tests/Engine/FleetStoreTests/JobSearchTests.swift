@@ -9,13 +9,14 @@ import Testing
 struct JobSearchTests {
     /// The first half was created in one moment. The order of the rows is not that of their times.
     private static let jobs = """
-        insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, finished_at, created_at, subject, run)
-        select s, 'k-' || n, s || '.do.v1', 'succeeded', 1, '{}', '', now(), to_timestamp(1000000 + greatest(n, 9000)),
-            case n % 3 when 0 then 'big' when 1 then 'c_' || n % 500 end, case when n % 3 = 2 then 'large' when n < 9 then 'small' end
+        select fixture.add_job('k-' || n, 'succeeded', s, s || '.do.v1', created_at => to_timestamp(1000000 + greatest(n, 9000)),
+            subject => case n % 3 when 0 then 'big' when 1 then 'c_' || n % 500 end,
+            run => case when n % 3 = 2 then 'large' when n < 9 then 'small' end)
         from generate_series(1, 18000) n, lateral (select case when n % 2 = 0 then 'a' else 'b' end as s) x
         order by md5(n::text);
-        update gaia.job set state = 'discarded' where subsystem = 'a' and length(key) = 7 or key like 'k-1___';
-        update gaia.job set state = 'indeterminate' where key = 'k-5';
+        select fixture.end_jobs('discarded',
+            array(select key from gaia.job where subsystem = 'a' and length(key) = 7 or key like 'k-1___'));
+        select fixture.end_jobs('indeterminate', '{k-5}');
         """
 
     @Test("Steps without time lead to every match once, in the order of creation", .long, arguments: [false, true])

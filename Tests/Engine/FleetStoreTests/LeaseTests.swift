@@ -71,9 +71,9 @@ struct LeaseTests {
             _ = try await ledger.worker()
             try await ledger.pool.script(
                 """
-                update gaia.worker set load = '{"old": {"busy": 1, "slots": 2, "waiting": 0},
+                select fixture.report_load('{"old": {"busy": 1, "slots": 2, "waiting": 0},
                     "next": {"slots": 4, "more": {}, "counters": {"ended": 1, "failed": 0, "retried": 0,
-                        "queued": {"buckets": [], "seconds": 0}, "run": {"buckets": [513], "seconds": 0.0002}}}}'
+                        "queued": {"buckets": [], "seconds": 0}, "run": {"buckets": [513], "seconds": 0.0002}}}}')
                 """)
             let told = try #require(try await ledger.store.workers().first).load
             #expect(told.map(\.name) == ["next", "old"])
@@ -181,7 +181,7 @@ struct LeaseTests {
     func serverStartedAnew() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let worker = try await ledger.worker("w")
-            try await ledger.pool.script("update gaia.worker set renewed_at = pg_postmaster_start_time()")
+            try await ledger.pool.script("select fixture.set_time('worker renewed', pg_postmaster_start_time())")
             #expect(try await Self.missing(ledger) == [])
             #expect(
                 try await ledger.store.renew(worker, lease: .seconds(60), load: WorkerLoad(busy: 0), draining: false))

@@ -124,7 +124,8 @@ struct LimitTests {
             #expect(try await ledger.count("gaia.limit_bucket") == 4)
             let term = try await ledger.store.beginTerm(name: "d")
             try await ledger.pool.script(
-                "update gaia.limit_bucket set at = at - interval '1 hour' where name <> 'host.2'")
+                "select fixture.age('limit used', '1 hour', array(select name from gaia.limit_bucket where name <> 'host.2'))"
+            )
             try await ledger.store.retainRest(Retention(), term: term)
             #expect(try await ledger.count("gaia.limit_bucket") == 1)
             #expect(try await ledger.take(1, of: "host.5", by: owner).units == 1)
@@ -137,7 +138,7 @@ struct LimitTests {
             try await ledger.store.setLimit("n", rate: nil, concurrency: 1)
             let old = try await ledger.worker()
             let next = """
-                update gaia.worker set epoch = epoch + 2;
+                select fixture.raise_epoch(2);
                 select gaia.limit_share(id, epoch, 1, '{n}', '{0}', '{1}') from gaia.worker
                 """
             _ = try await ledger.pool.overlap(next) {

@@ -66,7 +66,7 @@ struct LimitWaitTests {
             #expect(try await row("k", ledger) == "limited n 3")
             #expect(try await ledger.store.limits().map { "\($0.name) \($0.waiting)" } == ["n 1"])
 
-            try await ledger.pool.script("update gaia.backlog set state = 'ready'")
+            try await ledger.pool.script("select fixture.set_backlog_state('ready')")
             #expect(try await ledger.complete("k", owned, wait) == written)
             #expect(try await row("k", ledger) == "ready n 3")
         }

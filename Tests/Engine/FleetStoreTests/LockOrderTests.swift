@@ -60,7 +60,7 @@ struct LockOrderTests {
             let found = try await ledger.store.readDueJobs(atMost: 10, payloadBytesMax: 100)
             let due = try await ledger.store.normalise(found.deliveries, term: term)
             try await ledger.pool.script(
-                "update gaia.job set state = 'discarded', finished_at = now(), not_before = null where key = 'a'")
+                "select fixture.end_jobs('discarded', '{a}'), fixture.set_time('job delay', null, '{a}')")
             try await ledger.pool.withConnection { service in
                 try await service.script("begin;" + enqueue("a"))
                 #expect(try await ledger.store.staged(due, term: term) == 1)

@@ -87,7 +87,7 @@ struct LockTests {
             try held(try await ledger.enter("n", 4, by: one))
             _ = try #require(try await store.forceLock("n"))
             tokens.append(try #require(try await store.tryLock("n", holder: "x", lease: noTimeLimit)))
-            try await ledger.pool.script("update gaia.lock set expires_at = now()")
+            try await ledger.pool.script("select fixture.expire('lock lease')")
             try held(try await ledger.enter("n", 5, by: one))
             let number = try await store.queueForLock("n", holder: "x", lease: noTimeLimit, wait: noTimeLimit)
             try await ledger.leave("n", 5, by: one)
@@ -112,8 +112,8 @@ struct LockTests {
             try await ledger.bury(dying)
             try await ledger.pool.script(
                 """
-                update gaia.worker set state = 'gone' where name = 'hanging';
-                update gaia.lock_waiter set until = now() where request = 4
+                select fixture.mark_gone('{hanging}');
+                select fixture.expire('lock wait', '{4}')
                 """)
             #expect(try await ledger.leave("n", 1, by: one) == .passed(request: 5, token: 5))
             #expect(try await ledger.look("n", 2, by: dying) == .gone)
@@ -152,7 +152,7 @@ struct LockTests {
             #expect(try await ledger.count("gaia.lock_waiter") == 0)
             #expect(try await ledger.enter("n", 3, wait: noTimeLimit, by: two) == .waiting)
             // The holder dies, and the waiting worker has not noticed it yet.
-            try await ledger.pool.script("delete from gaia.lock")
+            try await ledger.pool.script("select fixture.lose_locks()")
             #expect(try await ledger.store.tryLock("n", holder: "x", lease: noTimeLimit) == nil)
             #expect(try await ledger.look("n", 3, by: two).token != nil)
         }
@@ -197,7 +197,7 @@ struct LockTests {
             #expect(try await ledger.enter("n", 1, by: one).token != nil)
             #expect(try await ledger.enter("n", 2, wait: noTimeLimit, by: two) == .waiting)
             #expect(try await ledger.look("n", 2, by: two) == .waiting)
-            try await ledger.pool.script("update gaia.worker set lease_until = now() where name = 'one'")
+            try await ledger.pool.script("select fixture.expire('worker lease', '{one}')")
             #expect(try await ledger.look("n", 2, by: two) == .waiting)
             try await ledger.bury(one)
             #expect(try await ledger.look("n", 2, by: two).token != nil)
@@ -364,12 +364,12 @@ struct LockGuardTests {
             #expect(try await ledger.store.unlock("n", token: released))
             #expect(try await Self.isStale(ledger, released))
             let expired = try #require(try await ledger.store.tryLock("n", holder: "x", lease: noTimeLimit))
-            try await ledger.pool.script("update gaia.lock set expires_at = now()")
+            try await ledger.pool.script("select fixture.expire('lock lease')")
             #expect(try await Self.isStale(ledger, expired))
             let crashed = try #require(try await ledger.enter("n", 1, by: worker).token)
             #expect(try await !Self.isStale(ledger, crashed))
             // Nobody has requested it yet.
-            try await ledger.pool.script("update gaia.worker set state = 'gone'")
+            try await ledger.pool.script("select fixture.mark_gone()")
             #expect(try await Self.isStale(ledger, crashed))
             let forced = try #require(try await ledger.store.tryLock("n", holder: "x", lease: noTimeLimit))
             _ = try await ledger.store.forceLock("n")
@@ -429,7 +429,7 @@ struct ForeignLockTests {
             #expect(try await store.renewLock("n", token: token, lease: .seconds(600)))
             #expect(try await store.locks().map(\.holder) == ["billing"])
             #expect(try await !store.renewLock("n", token: token + 1, lease: noTimeLimit))
-            try await ledger.pool.script("update gaia.lock set expires_at = now()")
+            try await ledger.pool.script("select fixture.expire('lock lease')")
             #expect(
                 try await !store.renewLock("n", token: token, lease: noTimeLimit), "an expired lease cannot be renewed"
             )

@@ -95,7 +95,7 @@ struct LostMessageTests {
             let real = try await marker(ledger)
             try await store.passed(QueueMarker(subsystem: Ledger.subsystem, time: real.time, secret: "guessed"))
             try await store.passed(QueueMarker(subsystem: Ledger.subsystem, time: real.time * 2, secret: real.secret))
-            try await ledger.pool.script("update gaia.queue set marked_at = now() + interval '1 hour'")
+            try await ledger.pool.script("select fixture.set_time('queue marked', now() + interval '1 hour')")
             #expect(try await store.confirmMarkers() == 0)
             #expect(try await store.marker(for: Ledger.subsystem, patience: .zero)?.isDue == nil)
             _ = try await marker(ledger)

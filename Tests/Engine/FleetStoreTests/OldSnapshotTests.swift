@@ -43,7 +43,7 @@ struct OldSnapshotTests {
         try #require(jobs.count == subjects)
         for job in jobs {
             try await pool.script(
-                "update gaia.job set state = 'succeeded', finished_at = now() where subsystem = 'test' and key = '\(job.job.key)'"
+                "select fixture.end_jobs('succeeded', array['\(job.job.key)'])"
             )
         }
         try await store.settle(jobs.map(\.delivery), isPublished: true)

@@ -16,20 +16,20 @@ struct OpenTransactionTests {
         from unnest(array['\(states.joined(separator: "', '"))']) s, generate_series(1, 2) n where s not in ('released', 'orphaned');
         select gaia.enqueue_after('["test/good"]', 'test.do.v1', '{}', 'released' || n) from generate_series(1, 2) n;
         select gaia.enqueue('test.do.v1', '{}', k) from unnest(array['good', 'bad']) k;
-        delete from gaia.scheduled_job where key !~ '^due';
-        update gaia.scheduled_job set due_at = due_at - interval '1 hour' where key = 'due1';
+        select fixture.lose_scheduled_rows(array(select key from gaia.scheduled_job where key !~ '^due'));
+        select fixture.age('scheduled row', '1 hour', '{due1}');
         update gaia.job set payload_hash = sha256('{}'), not_before = null, message_seen_at = now() - interval '1 hour',
             claimed_at = case when key !~ '^free' then now() end,
             state = case when key ~ '^lost' then 'queued' when key ~ '^(failed|free)' then 'discarded'
                 when key ~ '^unsafe' then 'indeterminate' when key = 'bad' then 'cancelled' else 'succeeded' end,
             finished_at = case when key ~ '^old' then now() - interval '1 year' when key !~ '^lost' then now() end
         where key !~ '^(due|released)';
-        insert into gaia.queue (subsystem, checked_until) values ('test', now());
+        select fixture.mark_queue_checked('test');
         insert into gaia.bulk_action (id, verb, actor) values ('all', 'retry', 'ada');
         select gaia.bulk_count('all', '', null, array_agg(subsystem), array_agg(key)) from gaia.discarded_job;
         update gaia.bulk_action set state = 'running';
         select gaia.limit_set('old1', 1), gaia.limit_close('old1', '1 hour');
-        update gaia.limit_closed set until = now() - interval '1 hour';
+        select fixture.set_time('limit closure', now() - interval '1 hour');
         """
 
     @Test(

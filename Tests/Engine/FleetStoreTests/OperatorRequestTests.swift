@@ -33,7 +33,7 @@ struct OperatorRequestTests {
                 """
                 select gaia.begin_request(principal, n::text, '', now(), null, null, '', null, null)
                 from unnest(array['user:eve', 'token:a', 'token:old']) principal, generate_series(1, 1050) n;
-                update gaia.request set sent_at = now() - interval '25 hours' where sender = gaia.request_sender('token:old')
+                select fixture.set_time('request sent', now() - interval '25 hours', array[gaia.request_sender('token:old')])
                 """)
             try await ledger.store.retainRest(Retention(), term: ledger.store.beginTerm(name: "d"))
             let counts = PostgresStatement(
@@ -49,7 +49,7 @@ struct OperatorRequestTests {
             let term = try await store.beginTerm(name: "d")
             for target in ["old", "new"] { _ = try await store.beginAction("drop", on: target, by: "ada") }
             try await ledger.pool.script(
-                "update gaia.operator_action set at = now() - interval '91 days' where target = 'old'")
+                "select fixture.set_time('operator acted', now() - interval '91 days', '{old}')")
             try await store.retainRest(Retention(), term: term)
             #expect(try await store.actions(atMost: 9).map(\.target) == ["new"])
         }

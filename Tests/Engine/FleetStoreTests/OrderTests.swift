@@ -155,7 +155,7 @@ struct LostWorkerTests {
             // An old request to cancel the job must not end it when an operator runs it again.
             #expect(try await store.cancel(Ledger.identity("c"), reason: "") == .finished)
             try await ledger.pool.script(
-                "insert into gaia.cancellation (subsystem, key, reason) values ('test', 'c', 'stop')")
+                "select fixture.add_cancellation('c', 'stop')")
             #expect(try await store.retry(Ledger.identity("c")) == "retried")
             #expect(try await store.resolve(Ledger.identity("a"), as: .discarded, reason: "") == "succeeded")
             #expect(try await store.resolve(Ledger.identity("none"), as: .discarded, reason: "") == "unknown")

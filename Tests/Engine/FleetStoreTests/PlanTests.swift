@@ -41,8 +41,7 @@ struct PlanTests {
                 _ = try await pool.execute(fill)
                 try await pool.script(
                     """
-                    insert into gaia.cancellation (subsystem, key, reason, ended_job)
-                    select 'test', 'c-' || n, '', true from generate_series(1, \(Self.jobs)) n
+                    select fixture.add_cancellation('c-' || n, '', ended_job => true) from generate_series(1, \(Self.jobs)) n
                     """)
                 let before = try await rowsRead(pool)
                 try await ask()
@@ -71,8 +70,7 @@ struct PlanTests {
                 try await run("first")
                 try await pool.script(
                     """
-                    insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash)
-                    select 'test', n, 'test.do.v1', 'queued', 1, '{}', '' from generate_series(1, \(Self.jobs)) n
+                    select fixture.add_job(n::text, 'queued') from generate_series(1, \(Self.jobs)) n
                     """)
                 let before = try await rowsRead(pool)["job", default: 0]
                 try await run("second")
@@ -92,10 +90,8 @@ struct PlanTests {
                 func add(_ count: Int, _ state: String, endedDaysAgo days: String) async throws {
                     try await pool.script(
                         """
-                        insert into gaia.job (
-                            subsystem, key, type, state, attempts_max, payload, payload_hash, created_at, kept_from, finished_at)
-                        select 'test', gen_random_uuid(), 'test.do.v1', '\(state)', 1, '{}', sha256('{}'), created, created,
-                            now() - \(days) * interval '1 day'
+                        select fixture.add_job(gen_random_uuid()::text, '\(state)', payload_hash => sha256('{}'),
+                            created_at => created, kept_from => created, finished_at => now() - \(days) * interval '1 day')
                         from generate_series(1, \(count)), (select now() - interval '9 days') job (created)
                         """)
                 }

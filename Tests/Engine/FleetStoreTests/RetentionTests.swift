@@ -25,8 +25,8 @@ struct RetentionTests {
             try await ledger.own("running", by: worker)
             try await ledger.pool.script(
                 """
-                update gaia.job set finished_at = now() - interval '8 days' where key <> 'young';
-                insert into gaia.scheduled_job (subsystem, key, due_at, reason) values ('test', 'pending', now(), 'answer');
+                select fixture.set_time('job finished', now() - interval '8 days', array(select key from gaia.job where key <> 'young'));
+                select fixture.add_scheduled_row('pending', 'answer');
                 """)
             func keys() async throws -> [String] {
                 try await ledger.pool.execute(
@@ -50,20 +50,22 @@ struct RetentionTests {
             _ = try await ledger.complete("a", ledger.own("a", by: worker), .discard(failure))
             _ = try await ledger.complete("b", ledger.own("b", by: worker), .succeed(output: "1"))
             let short = Retention(succeededHours: 1, discardedHours: 1)
-            let age =
-                "update gaia.job set created_at = now() - interval '1 day', finished_at = now() - interval '1 day'"
-            try await ledger.pool.script("update gaia.job set run = 'r'; \(age) where key = 'a'")
+            let age = """
+                select fixture.set_time(timer, now() - interval '1 day', array[key])
+                from unnest(array['job created', 'job finished']) timer, gaia.job
+                """
+            try await ledger.pool.script("select fixture.set_run('r'); \(age) where key = 'a'")
             #expect(try await ledger.store.retainAll(short, term: term) == 0)
             #expect(try await ledger.lines("select key from gaia.job where outlived") == ["a"])
             #expect(try await ledger.lines("select action from gaia.retry_plan('test', 'a')") == ["run"])
 
             // An answer that is not sent yet keeps one job a little longer.
             try await ledger.pool.script(
-                "\(age); insert into gaia.scheduled_job (subsystem, key, due_at, reason) values ('test', 'a', now(), 'answer')"
+                "\(age); select fixture.add_scheduled_row('a', 'answer')"
             )
             #expect(try await ledger.store.retainAll(short, term: term) == 1)
             #expect(try await ledger.store.retry(Ledger.identity("a")) == "outlived")
-            try await ledger.pool.script("delete from gaia.scheduled_job")
+            try await ledger.pool.script("select fixture.lose_scheduled_rows()")
             #expect(try await ledger.store.retainAll(short, term: term) == 1)
         }
     }
@@ -92,8 +94,8 @@ struct RetentionTests {
     private func passTime(_ ledger: Ledger, rules: String = "test details=1h") async throws {
         try await ledger.pool.script(
             """
-            update gaia.job set created_at = created_at - interval '2 hours', finished_at = finished_at - interval '2 hours';
-            delete from gaia.scheduled_job
+            select fixture.age('job created', '2 hours'), fixture.age('job finished', '2 hours');
+            select fixture.lose_scheduled_rows()
             """)
         var retention = Retention()
         retention.rules = try Retention.rules(parsing: rules)
@@ -175,8 +177,8 @@ struct RetentionTests {
             }
             try await ledger.pool.script(
                 """
-                update gaia.job set run = 'r' where key = 'in-run';
-                insert into gaia.job_log select subsystem, key, 1, 1, 1, now(), 1, 'info', 'line' from gaia.job;
+                select fixture.set_run('r', '{in-run}');
+                select fixture.add_log_line(key, 1, 'line') from gaia.job;
                 insert into gaia.signal (subsystem, key, signal_key, name, payload) select subsystem, key, 's', 's', '1' from gaia.job;
                 insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, state, progress)
                 values ('test', 'failed', 'test', 'upstream', false, 'met', 'done')
@@ -207,8 +209,7 @@ struct RetentionTests {
                 """
                 select gaia.enqueue_after('["test/upstream"]', 'test.do.v1', '{}', 'next', run => 'r');
                 select gaia.cancel_run('r'), gaia.record_step('test/parent', \(parent.token), 's');
-                update gaia.step set kind = 'call', child_subsystem = 'test', child_key = 'called', output = '1';
-                update gaia.job set is_called = true, subject = 'mina' where key = 'called';
+                select fixture.turn_steps_into_calls('called', '1'), fixture.set_subject('mina', '{called}');
                 update gaia.job set parent_subsystem = 'test', parent_key = 'parent' where key = 'child';
                 -- A client can give itself any name, and that does not make its job a child.
                 update gaia.job set producer = 'test/parent' where key = 'alone'
@@ -235,8 +236,7 @@ struct RetentionTests {
                 """
                 select gaia.enqueue_after('["test/upstream"]', 'test.do.v1', '{}', 'next', run => 'r');
                 select gaia.cancel_run('r'), gaia.record_step('test/parent', \(parent.token), 's');
-                update gaia.step set kind = 'call', state = 'failed', child_subsystem = 'test', child_key = 'called', output = '{}';
-                update gaia.job set is_called = true, subject = 'mina' where key = 'called'
+                select fixture.turn_steps_into_calls('called', '{}', 'failed'), fixture.set_subject('mina', '{called}')
                 """)
             _ = try await ledger.complete("parent", parent, .succeed(output: "1"))
             for _ in 1...2 { try await passTime(ledger, rules: "test discarded=1h") }
@@ -273,7 +273,7 @@ struct RetentionTests {
             try await ledger.pool.script("select gaia.declare_people('test.do.v1', 'user')")
             let (worker, request) = (try await ledger.worker(), Ledger.request("k", payload: #"{"user":"mina"}"#))
             try await succeed(request, ledger)
-            try await ledger.pool.script(#"update gaia.job set errors = '[{"message": "mina"}]'"#)
+            try await ledger.pool.script(#"select fixture.set_errors('[{"message": "mina"}]')"#)
             try await passTime(ledger)
             let caller = ClaimID(Ledger.identity("caller"), token: try await ledger.own("caller", by: worker).token)
             let answer = try await StepStore(ledger.store).write(
@@ -295,7 +295,7 @@ struct RetentionTests {
             let owned = try await ledger.own("k", by: worker)
             #expect(try await ledger.store.cancel(Ledger.identity("k"), reason: "") == .requested)
             _ = try await ledger.complete("k", owned, .succeed(output: "1"))
-            try await ledger.pool.script("update gaia.job set finished_at = now() - interval '8 days'")
+            try await ledger.pool.script("select fixture.set_time('job finished', now() - interval '8 days')")
             #expect(try await ledger.store.retainAll(term: term) == 1)
             #expect(try await ledger.claim(Ledger.request("k"), by: worker).word == "claimed")
         }
@@ -310,8 +310,8 @@ struct RetentionTests {
             _ = try await ledger.store.cancel(Ledger.identity("never-came"), reason: "")
             try await ledger.pool.script(
                 """
-                update gaia.worker set gone_at = now() - interval '8 days' where name = 'old';
-                update gaia.cancellation set requested_at = now() - interval '8 days';
+                select fixture.set_time('worker gone', now() - interval '8 days', '{old}');
+                select fixture.set_time('cancel requested', now() - interval '8 days');
                 """)
             let rows = PostgresStatement(
                 name: "test-rest",

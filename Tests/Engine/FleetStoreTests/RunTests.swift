@@ -12,7 +12,7 @@ extension Ledger {
     /// Enqueues a job of the run `r` by SQL.
     fileprivate func add(_ key: String, after: String = "[]", _ more: String = "") async throws {
         try await pool.script("select gaia.enqueue_after('\(after)', 'test.do.v1', '{}', '\(key)', run => 'r'\(more))")
-        try await pool.script("update gaia.job set payload_hash = sha256('{}') where key = '\(key)'")
+        try await pool.script("select fixture.set_payload_hash(sha256('{}'), array['\(key)'])")
     }
 
     fileprivate func states() async throws -> [String: String] {
@@ -110,7 +110,7 @@ struct RunTests {
             let token = try await ledger.start("a", by: ledger.worker()).token
             try await ledger.pool.script(
                 """
-                update gaia.job set is_cleanup = true;
+                select fixture.mark_cleanup();
                 select gaia.fan_out('test', 'a', \(token), null, '[{"type": "test.do.v1", "key": "b", "payload": {}},
                     {"type": "test.do.v1", "key": "c", "payload": {}, "run": "own"}]', '[]', null, null, false)
                 """)
@@ -126,8 +126,7 @@ struct RunTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.pool.script(
                 """
-                insert into gaia.cron (name, expression, zone, type, payload, next_at)
-                values ('night', '@daily', 'UTC', 'test.do.v1', '{}', now())
+                select fixture.add_schedule('night', '@daily', now())
                 """)
             _ = try await ledger.store.runSchedule("night", id: "1")
             #expect(try await ledger.store.runs(prefix: "cron/night/").runs.map(\.name) == ["cron/night/run-1"])
@@ -184,7 +183,7 @@ struct RunTests {
             #expect(try await ledger.summary().counts == ["cancelled": 1_099, "scheduled": 2])
             try await ledger.followWakes(term: term)
             #expect(try await ledger.record("k1").state == "cancelled")
-            try await ledger.pool.script("update gaia.run_cancellation set sweep_at = now()")
+            try await ledger.pool.script("select fixture.expire('run cancel sweep')")
             for _ in 0..<2 { try await ledger.store.sweepCancelledRun(term: term) }
             #expect(try await ledger.summary().counts == ["cancelled": 1_101])
         }
@@ -198,7 +197,10 @@ struct RunTests {
                 #expect(try await ledger.store.cancelRun(name, reason: "stop").isKnown == (name == "r"))
             }
             try await ledger.pool.script(
-                "update gaia.run_cancellation set requested_at = now() - interval '8 days' where run <> 'recent'")
+                """
+                select fixture.set_time('run cancel requested', now() - interval '8 days',
+                    array(select run from gaia.run_cancellation where run <> 'recent'))
+                """)
             try await ledger.store.retainRest(Retention(), term: ledger.store.beginTerm(name: "d"))
             #expect(try await ledger.texts("select run from gaia.run_cancellation order by run") == ["r", "recent"])
         }
@@ -210,7 +212,7 @@ struct RunTests {
             for key in ["a", "b"] { try await ledger.add(key, ", subject => 'ada'") }
             _ = try await ledger.store.cancelRun("r", reason: "ada left")
             try await ledger.pool.script(
-                "insert into gaia.erased_person values (gaia.text_hash('ada')); select gaia.erase_jobs('ada', 10)")
+                "select fixture.list_as_erased('ada'); select gaia.erase_jobs('ada', 10)")
             #expect(try await ledger.store.runs().runs.isEmpty)
             #expect(try await ledger.texts("select concat(run, reason) from gaia.run_cancellation") == ["(erased)"])
             #expect(try await ledger.claim(delivery("c"), by: ledger.worker()).word == "ended as cancelled")
@@ -334,8 +336,7 @@ struct RunTests {
             #expect(try await ledger.summary().counts == ["awaiting-call": 1, "scheduled": 1, "queued": 2])
             try await ledger.pool.script(
                 """
-                update gaia.job set state = 'indeterminate', finished_at = now(), payload_hash = sha256('{}')
-                where key in ('child', 'first');
+                select fixture.set_payload_hash(sha256('{}'), '{child,first}'), fixture.end_jobs('indeterminate', '{child,first}');
                 select gaia.settle('test', '{first}', array[null::timestamptz], true)
                 """)
             #expect(try await ledger.summary().counts == ["blocked": 2, "indeterminate": 2])
@@ -355,8 +356,9 @@ struct RunTests {
             try await ledger.followWakes(term: term)
             try await ledger.pool.script(
                 """
-                update gaia.job set finished_at = now() - interval '1 year' where state = 'cancelled';
-                delete from gaia.scheduled_job
+                select fixture.set_time('job finished', now() - interval '1 year',
+                    array(select key from gaia.job where state = 'cancelled'));
+                select fixture.lose_scheduled_rows()
                 """)
             _ = try await ledger.store.retainAll(term: term)
             #expect(try await ledger.states().keys.sorted() == ["a", "b", "c", "tidy"])
@@ -384,9 +386,8 @@ struct RunTests {
             // The run r began first, and its later jobs hide the others.
             try await ledger.pool.script(
                 """
-                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, finished_at, created_at, run)
-                select 'test', 'k' || n, 'test.do.v1', 'succeeded', 1, '{}', sha256('{}'), now(), now() + n * interval '1 ms',
-                    case when n between 2 and 6 then 'n/' || n else 'r' end
+                select fixture.add_job('k' || n, 'succeeded', payload_hash => sha256('{}'), created_at => now() + n * interval '1 ms',
+                    run => case when n between 2 and 6 then 'n/' || n else 'r' end)
                 from generate_series(1, 2500) n
                 """)
             func names(_ order: RunList.Order, prefix: String = "") async throws -> [String] {

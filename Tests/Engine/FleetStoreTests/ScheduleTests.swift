@@ -16,7 +16,7 @@ struct ScheduleTests {
 
     /// Sets the next tick, handles all due ticks, and returns the jobs and the next tick.
     private func run(_ ledger: Ledger, from start: String, term: Int64) async throws -> (keys: [String], next: String) {
-        try await ledger.pool.script("update gaia.cron set next_at = \(start)")
+        try await ledger.pool.script("select fixture.set_time('next tick', \(start))")
         for _ in 0..<200 {
             let due = try await ledger.store.dueTicks(atMost: 10)
             if due.isEmpty { break }
@@ -33,7 +33,7 @@ struct ScheduleTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let term = try await ledger.store.beginTerm(name: "d")
             try await ledger.store.put(try schedule("@yearly", catchUp: .last))
-            try await ledger.pool.script("update gaia.cron set next_at = date_trunc('minute', now())")
+            try await ledger.pool.script("select fixture.set_time('next tick', date_trunc('minute', now()))")
             let ticks = try await ledger.store.dueTicks(atMost: 10)
             let tick = try #require(ticks.first)
             let made = try await withThrowingTaskGroup(of: Bool.self) { group in
@@ -53,7 +53,7 @@ struct ScheduleTests {
             let old = try await ledger.store.beginTerm(name: "old")
             _ = try await ledger.store.beginTerm(name: "young")
             try await ledger.store.put(try schedule("* * * * *"))
-            try await ledger.pool.script("update gaia.cron set next_at = now()")
+            try await ledger.pool.script("select fixture.expire('next tick')")
             for tick in try await ledger.store.dueTicks(atMost: 10) {
                 #expect(try await ledger.store.handle(tick, term: old).isEmpty)
             }
@@ -97,7 +97,7 @@ struct ScheduleTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let term = try await ledger.store.beginTerm(name: "d")
             try await ledger.store.put(try schedule(every, zone: "Europe/Berlin", catchUp: .all))
-            try await ledger.pool.script("update gaia.cron set next_at = '\(start)'")
+            try await ledger.pool.script("select fixture.set_time('next tick', '\(start)')")
             for _ in ticks {
                 for tick in try await ledger.store.dueTicks(atMost: 10) {
                     _ = try await ledger.store.handle(tick, term: term)
@@ -137,7 +137,7 @@ struct ScheduleTests {
             }
             try await store.put(try schedule("@daily", zone: "Europe/Berlin"))
             #expect(try await store.pauseSchedule("n", true))
-            try await ledger.pool.script("update gaia.cron set next_at = now()")
+            try await ledger.pool.script("select fixture.expire('next tick')")
             #expect(try await store.dueTicks(atMost: 10).isEmpty)
             #expect(try await store.pauseSchedule("n", false))
             #expect(try await store.dueTicks(atMost: 10).count == 1)

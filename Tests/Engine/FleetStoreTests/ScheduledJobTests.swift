@@ -46,7 +46,7 @@ struct ScheduledJobTests {
             _ = try await ledger.store.schedule(["old", "recent", "future"].map { later($0, .seconds(90_000)) })
             for (key, seconds) in [("old", 50_000), ("recent", 1_000)] {
                 try await ledger.store.pool.script(
-                    "update gaia.scheduled_job set due_at = now() - interval '\(seconds) s' where key = '\(key)'")
+                    "select fixture.set_time('scheduled row', now() - interval '\(seconds) s', array['\(key)'])")
                 let pause = try #require(try await ledger.store.nextDue(afterSkipping: true))
                 #expect((Duration.seconds(seconds) ... .seconds(seconds + 900)).contains(pause))
             }

@@ -60,7 +60,7 @@ struct SignalTests {
         }
 
         func retain() async throws -> Int {
-            try await ledger.pool.script("update gaia.job set finished_at = finished_at - interval '1 year'")
+            try await ledger.pool.script("select fixture.age('job finished', '1 year')")
             return try await ledger.store.retainAll(term: term)
         }
 
@@ -144,7 +144,7 @@ struct SignalTests {
             try await bench.ledger.pool.script(
                 """
                 select gaia.enqueue('test.do.v1', '{}', 'freed');
-                update gaia.job set state = 'discarded', finished_at = now(), payload_hash = sha256('{}');
+                select fixture.set_payload_hash(sha256('{}')), fixture.end_jobs('discarded');
                 select gaia.enqueue('test.do.v1', '{"other": 1}', 'freed');
                 """)
             #expect(try await bench.secrets() == [])
@@ -158,7 +158,10 @@ struct SignalTests {
             for key in ["came", "never", "young"] { try await bench.send("go", to: key) }
             _ = try await bench.own("came")
             try await bench.ledger.pool.script(
-                "update gaia.signal set sent_at = now() - interval '8 days' where key <> 'young'")
+                """
+                select fixture.set_time('signal sent', now() - interval '8 days',
+                    array(select key from gaia.signal where key <> 'young'))
+                """)
             let store = bench.ledger.store
             #expect(try await !store.retainSignals(Retention(), term: bench.term - 1, atMost: 1))
             for hasMore in [true, true, false] {

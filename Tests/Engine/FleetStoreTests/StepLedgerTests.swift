@@ -120,7 +120,7 @@ struct StepLedgerTests {
             for time in [Duration.seconds(-1), .days(4_000)] {
                 #expect(try await attempt.refusal("a", .sleep(time)).contains("0 to 10 years"))
             }
-            try await ledger.pool.script("update gaia.job set step_bytes = \(StepLimit.totalBytes)")
+            try await ledger.pool.script("select fixture.set_step_usage(new_bytes => \(StepLimit.totalBytes))")
             #expect(try await attempt.refusal("a", Self.record("1")).contains("results of a job"))
             try await ledger.pool.script("update gaia.job set steps = \(StepLimit.steps), repeatable = false")
             #expect(try await attempt.refusal("a", .start()).contains("10000 steps"))
@@ -141,7 +141,7 @@ struct StepLedgerTests {
             #expect(try await Self.due("k", in: ledger) == "2")
 
             try await ledger.passTime(of: "k", hours: 3)
-            try await ledger.pool.script("update gaia.step set until = until - interval '3 hours'")
+            try await ledger.pool.script("select fixture.age('step wait', '3 hours')")
             try await Self.signal(1, in: ledger)
             let second = try await Attempt("k", in: ledger)
             #expect(second.ownership.attempt == 1)
@@ -295,7 +295,7 @@ struct StepLedgerTests {
                 try await attempt.write("a", .signal("go", within: nil))
                 if key == "early" { try await attempt.end() }
                 let pass = """
-                    update gaia.job set deadline_at = deadline_at - interval '3 hours', expires_at = expires_at - interval '3 hours';
+                    select fixture.age('job deadline', '3 hours'), fixture.age('job expiry', '3 hours');
                     select gaia.expire_jobs(9)
                     """
                 try await ledger.pool.script(pass)
@@ -330,7 +330,7 @@ struct StepLedgerTests {
             let worker = try await ledger.worker()
             _ = try await Attempt("k", in: ledger, by: worker)
             let survivor = try await Attempt("survivor", in: ledger)
-            try await ledger.pool.script("update gaia.timeline set database_oid = 1")
+            try await ledger.pool.script("select fixture.pretend_restore()")
             try await ledger.store.checkTimeline()
             _ = try await ledger.store.beginEpoch(worker: worker.worker, lease: .seconds(60))
             #expect(try await survivor.write("a", .start()) == .started)
@@ -359,7 +359,7 @@ struct StepLedgerTests {
         try await Ledger.with { ledger in
             try await ledger.store.checkTimeline()
             let survivor = try await Attempt("k", in: ledger)
-            try await ledger.pool.script("update gaia.timeline set database_oid = 1")
+            try await ledger.pool.script("select fixture.pretend_restore()")
             try await ledger.store.checkTimeline()
             try await survivor.end(end)
             try await ledger.passTime(of: "k", hours: 1)
@@ -374,12 +374,12 @@ struct StepLedgerTests {
             let attempt = try await Attempt("k", in: ledger)
             try await attempt.write("begun", .start())
             for name in ["a", "b"] { try await attempt.write(name, .signal("go", within: nil)) }
-            try await ledger.pool.script("update gaia.job set step_bytes = \(StepLimit.totalBytes - 1)")
+            try await ledger.pool.script("select fixture.set_step_usage(new_bytes => \(StepLimit.totalBytes - 1))")
             for payload in [1, 2] { try await Self.signal(payload, in: ledger) }
             _ = try await Self.due("k", in: ledger)
             #expect(try await attempt.write("a", .signal("go", within: nil)) == .succeeded(output: "1"))
             #expect(try await attempt.refusal("b", .signal("go", within: nil)).contains("'b' exceeds the limit"))
-            try await ledger.pool.script("update gaia.job set step_bytes = \(3 * StepLimit.totalBytes)")
+            try await ledger.pool.script("select fixture.set_step_usage(new_bytes => \(3 * StepLimit.totalBytes))")
             #expect(try await attempt.refusal("begun", Self.record("1")).contains("results of a job"))
         }
     }
@@ -416,7 +416,7 @@ struct StepLedgerTests {
         try await Ledger.with { ledger in
             let parent = try await Attempt("k", in: ledger)
             try await parent.write("a", Self.call(key: "child"))
-            try await ledger.pool.script("update gaia.job set group_name = 'g'")
+            try await ledger.pool.script("select fixture.set_group('g')")
             #expect(try await parent.refusal("b", Self.call(key: "child")).contains("use another group"))
         }
     }
@@ -431,7 +431,7 @@ struct StepLedgerTests {
             try await parent.end(failure)
             try await ledger.pool.script("select gaia.retry('test', 'k')")
             let second = try await Attempt("k", in: ledger)
-            try await ledger.pool.script("update gaia.job set group_name = 'g'")
+            try await ledger.pool.script("select fixture.set_group('g')")
             #expect(try await second.refusal("a", Self.call(key: "child")).contains("use another group"))
             #expect(try await ledger.record("child").state == "discarded")
         }

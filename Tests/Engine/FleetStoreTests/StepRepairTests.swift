@@ -84,7 +84,7 @@ struct StepRepairTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.store.playAttempt("k", ["a": .start()], then: .unsure)
             try await ledger.pool.script(
-                "insert into gaia.cancellation (subsystem, key, reason) values ('test', 'k', 'no')")
+                "select fixture.add_cancellation('k', 'no')")
             #expect(try await ledger.store.resolve(job, as: .succeeded(output: nil), reason: "", step: "a") == nil)
             #expect(try await ledger.record("k").state == "cancelled")
             #expect(try await ledger.scheduledJob("k")?.reason == "answer")
@@ -170,7 +170,7 @@ struct StepRepairTests {
             }
             #expect(try await store.overview().overdue == 0)
 
-            try await ledger.pool.script("update gaia.job set run = 'r'")
+            try await ledger.pool.script("select fixture.set_run('r')")
             #expect(try await store.run(named: "r")?.summary.counts == ["awaiting-signal": 1])
         }
     }
@@ -181,9 +181,7 @@ struct StepRepairTests {
             try await ledger.store.playAttempt("k", ["first": .start()], then: .unsure)
             try await ledger.pool.script(
                 """
-                insert into gaia.step (subsystem, key, name, number, kind, state, token, output, started_at, finished_at)
-                select 'test', 'k', 's' || n, n, 'step', 'succeeded', 1,
-                    '"' || repeat('x', case when n > 9990 then 250000 else 1 end) || '"', now(), now()
+                select fixture.add_step('k', 's' || n, n, '"' || repeat('x', case when n > 9990 then 250000 else 1 end) || '"')
                 from generate_series(2, 10000) n;
                 select gaia.count_steps('test', 'k');
                 """)

@@ -42,8 +42,10 @@ private struct Bench {
     func makeDue(_ ticks: Int = 1) async throws {
         try await ledger.pool.script(
             """
-            update gaia.cron set retry_at = null, checked_at = null,
-                next_at = (date_trunc('year', now() at time zone 'UTC') - interval '\(ticks - 1) years') at time zone 'UTC'
+            select fixture.set_time('tick retry', null),
+                fixture.set_time('tick checked', null),
+                fixture.set_time('next tick',
+                    (date_trunc('year', now() at time zone 'UTC') - interval '\(ticks - 1) years') at time zone 'UTC')
             """)
     }
 
@@ -158,7 +160,7 @@ struct TickTests {
         let schedule = CronSchedule(
             name: "n", expression: try CronExpression("@yearly"), type: "test.do.v1", payload: "{}")
         try await Bench.with(schedule) { bench in
-            try await bench.ledger.pool.script("update gaia.cron set next_at = now() - interval '80 seconds'")
+            try await bench.ledger.pool.script("select fixture.set_time('next tick', now() - interval '80 seconds')")
             #expect(try await bench.problems().map { $0.overdueSeconds != nil } == [true])
             #expect(try await bench.lead() == [.created])
             #expect(try await bench.problems().isEmpty)
@@ -187,7 +189,7 @@ struct TickTests {
             let skipped = try await bench.lead().count { $0 == .skipped(.missed) }
             #expect(try await bench.record().skipped == skipped && skipped >= 99 * 31)
             #expect(try await bench.texts("select count(*)::text from gaia.cron_skip") == ["\(SkippedTick.keptMax)"])
-            try await bench.ledger.pool.script("update gaia.cron_skip set at = at - interval '91 days'")
+            try await bench.ledger.pool.script("select fixture.age('tick skipped', '91 days')")
             try await bench.store.retainRest(Retention(), term: bench.term)
             #expect(try await bench.store.skippedTicks(of: "n").isEmpty)
         }
@@ -200,7 +202,7 @@ struct TickTests {
                 .allow: .created, .skip: .skipped(.overlap), .wait: .waiting,
             ]
             for state in JobState.allCases {
-                try await bench.ledger.pool.script("delete from gaia.job; update gaia.cron set waits_for = null")
+                try await bench.ledger.pool.script("select fixture.lose_jobs(); update gaia.cron set waits_for = null")
                 try await bench.run(state.rawValue)
                 try await bench.set(state.rawValue)
                 try await bench.makeDue()
@@ -224,7 +226,7 @@ struct TickTests {
     func outcomes() async throws {
         try await Bench.with(Bench.schedule()) { bench in
             func judged() async throws -> [ScheduledRun] {
-                try await bench.ledger.pool.script("update gaia.cron_result set check_at = 'epoch'")
+                try await bench.ledger.pool.script("select fixture.set_time('tick result check', 'epoch')")
                 // One call stops after 100 ms.
                 try await eventually("all runs to be judged") {
                     try await bench.store.judgeScheduledRuns(term: bench.term)
@@ -240,8 +242,7 @@ struct TickTests {
             // A job of the run arrives from the broker later.
             try await bench.ledger.pool.script(
                 """
-                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, run, finished_at, errors)
-                values ('test', 'child', 'test.do.v1', 'discarded', 1, '{}', 'x', '\(first.key)', now(), '[{"code": "broken"}]')
+                select fixture.add_job('child', 'discarded', payload_hash => 'x', run => '\(first.key)', errors => '[{"code": "broken"}]')
                 """)
             try await bench.listFailures()
             #expect(try await judged().map { [$0.job?.key, $0.code] } == [["child", "broken"]])
@@ -255,7 +256,8 @@ struct TickTests {
             try await bench.listFailures()
             #expect(try await judged().map(\.state) == [.failed])
             for (condition, hasJobs) in [("key = 'child'", true), ("true", false)] {
-                try await bench.ledger.pool.script("delete from gaia.job where \(condition)")
+                try await bench.ledger.pool.script(
+                    "select fixture.lose_jobs(array(select key from gaia.job where \(condition)))")
                 let runs = try await judged()
                 #expect(runs.map(\.state) == [.failed] && runs.map(\.hasJobs) == [hasJobs])
             }
@@ -273,14 +275,13 @@ struct TickTests {
             let last = try await bench.run("last")
             try await bench.ledger.pool.script(
                 """
-                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, run)
-                values ('test', 'other', 'test.do.v1', 'queued', 1, '{}', 'x', '\(last.key)')
+                select fixture.add_job('other', 'queued', payload_hash => 'x', run => '\(last.key)')
                 """)
             try await bench.set("discarded", where: "run = '\(last.key)'")
             try await bench.listFailures()
             let steps: [(sql: String, failures: Int)] = [
                 ("select gaia.drop_jobs('{}', '{}')", 1), ("select gaia.drop_jobs('{test}', array['\(last.key)'])", 1),
-                ("select gaia.drop_jobs('{test}', '{other}')", 0), ("delete from gaia.job", 0),
+                ("select gaia.drop_jobs('{test}', '{other}')", 0), ("select fixture.lose_jobs()", 0),
             ]
             for step in steps {
                 try await bench.ledger.pool.script(step.sql)
@@ -361,7 +362,7 @@ struct TickTests {
             try await bench.run(of: "waits")
             try await bench.makeDue(50)
             try await bench.store.put(Bench.schedule("other"))
-            try await bench.ledger.pool.script("update gaia.cron set next_at = now() where name = 'other'")
+            try await bench.ledger.pool.script("select fixture.expire('next tick', '{other}')")
             var names: Set<String> = []
             for _ in 0..<3 {
                 let tick = try #require(try await bench.store.dueTicks(atMost: 1).first)
@@ -395,7 +396,7 @@ struct TickTests {
                     if !commits { throw Undo() }
                 }
             } catch is Undo {}
-            try await bench.ledger.pool.script("update gaia.cron set retry_at = null")
+            try await bench.ledger.pool.script("select fixture.set_time('tick retry', null)")
             #expect(try await bench.lead() == [commits ? .skipped(.keyTaken) : .created])
             #expect(try await bench.record().failures == (commits ? 1 : 0))
         }

@@ -9,7 +9,7 @@ import Testing
 @Suite("Timelines", .timeLimit(.minutes(30)))
 struct TimelineTests {
     /// Makes the ledger look as if it had been in another database.
-    private static let move = "update gaia.timeline set database_oid = 1"
+    private static let move = "select fixture.pretend_restore()"
 
     @Test("A transaction that has drawn the first token after a change does not block others")
     func openTransaction() async throws {

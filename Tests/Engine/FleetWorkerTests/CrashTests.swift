@@ -54,7 +54,7 @@ struct CrashTests {
                     }
                     return access(mark, F_OK) == 0
                 }
-                try await fleet.store.pool.script("delete from gaia.worker")
+                try await fleet.store.pool.script("select fixture.lose_workers()")
                 try await eventually("a new epoch") {
                     try await fleet.store.askForReports()
                     return worker.capturedOutput.contains("claims jobs again") || !worker.isRunning
@@ -71,7 +71,7 @@ struct CrashTests {
         try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(recorder)]) { fleet in
             try await fleet.enqueue(Work("a"), key: "before")
             #expect(try await fleet.mailbox.result(of: "before").outcome == "succeeded")
-            try await fleet.place.withPool { try await $0.script("delete from gaia.worker") }
+            try await fleet.place.withPool { try await $0.script("select fixture.lose_workers()") }
             try await fleet.enqueue(Work("a"), key: "after")
             #expect(try await fleet.mailbox.result(of: "after").outcome == "succeeded")
             #expect(recorder.runs.count == 2)
@@ -84,7 +84,8 @@ struct CrashTests {
             try await ProgramGroup.use(environment: fleet.place.environment) { programs in
                 let worker = try await programs.serve("worker", "old")
                 try await fleet.place.withPool {
-                    try await $0.script("update gaia.migration set oldest_release = '90.0.0'; delete from gaia.worker")
+                    try await $0.script(
+                        "update gaia.migration set oldest_release = '90.0.0'; select fixture.lose_workers()")
                 }
                 try await eventually("the worker's answer") {
                     try await fleet.store.askForReports()
@@ -271,7 +272,7 @@ struct CrashTests {
             try await fleet.store.pool.script(
                 """
                 select gaia.enqueue('test.work.v1', '{"text": "a"}', 'k' || n) from generate_series(1, 60) n;
-                update gaia.job set crashes = 2
+                select fixture.set_crashes(2)
                 """)
             try await eventually("their messages") { try await fleet.place.ready(in: "gaia.jobs.test") ?? 0 >= 60 }
             try await fleet.stopMembers()

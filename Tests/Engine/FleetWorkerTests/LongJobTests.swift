@@ -35,7 +35,7 @@ struct LongJobTests {
                 try await fleet.addWorker([blocking])
             } else if fate == "is lost by the database" {
                 try await fleet.store.pool.script(
-                    "delete from gaia.job; delete from gaia.scheduled_job; delete from gaia.waiter")
+                    "select fixture.lose_jobs(); select fixture.lose_scheduled_rows(); select fixture.lose_waiters()")
             }
             gate.open()
             #expect(try await fleet.mailbox.reply("c").outcome == "succeeded")

@@ -170,7 +170,7 @@ struct OrderTests {
                     payload: #"{"text":"ring"}"#, catchUp: .all))
             try await fleet.place.withPool { pool in
                 try await pool.script(
-                    "update gaia.cron set next_at = date_trunc('minute', now()) - interval '2 minutes'")
+                    "select fixture.set_time('next tick', date_trunc('minute', now()) - interval '2 minutes')")
             }
             try await recorder.wait(for: "three ticks") { $0.count >= 3 }
             let keys = recorder.runs.map(\.context.key)

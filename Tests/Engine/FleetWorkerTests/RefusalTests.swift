@@ -103,7 +103,7 @@ struct RefusalTests {
             _ = try await fleet.mailbox.reply("bad")
             try await fleet.place.withPool { pool in
                 try await pool.script(
-                    "alter table gaia.job drop constraint job_complete; update gaia.job set finished_at = null")
+                    "alter table gaia.job drop constraint job_complete; select fixture.set_time('job finished', null)")
             }
             try await fleet.enqueue(Work("bad"), key: "bad", correlationID: "again")
             try await fleet.enqueue(Work("good"), key: "good")

@@ -96,7 +96,7 @@ struct StepWorkerTests {
             try await fleet.store.pool.script(#"select gaia.signal('test/k', 'approved', '{"by": "ada"}')"#)
             try await Self.awaitWait("cool-off", of: "k", in: fleet)
             try await fleet.store.pool.script(
-                "update gaia.step set until = now() where name = 'cool-off'; select gaia.wake_later('test', 'k')")
+                "select fixture.expire('step wait', '{cool-off}'); select gaia.wake_later('test', 'k')")
             for id in ["k", "again"] {
                 let reply = try await fleet.mailbox.reply(id)
                 #expect((reply.outcome, reply.attempt, reply.output?.string) == ("succeeded", 1, "5 500 ada"))

@@ -25,7 +25,7 @@ struct WorkerHistoryTests {
         }
         return try await TestFleet.use(workers: 0) { fleet in
             try await fleet.store.remember(subsystems: ["test"])
-            try await fleet.store.pool.script("update gaia.subsystem set mode = '\(mode)' where name = 'test'")
+            try await fleet.store.pool.script("select fixture.force_mode('\(mode)', '{test}')")
             let worker = try await fleet.addWorker([work])
             let published = WallClock.milliseconds - 7_200_000
             for (key, id) in [("good", "first"), ("bad", "second"), ("good", "repeat")] {
