@@ -165,7 +165,8 @@ struct StepKitTests {
 
             memory = InMemorySteps(job, isRepeatable: isRepeatable)
             for number in 1...StepLimit.steps { _ = try memory.write(.start(), step: "\(number)", token: 1) }
-            try await fleet.store.pool.script("update gaia.job set steps = \(StepLimit.steps) where key = 'k'")
+            try await fleet.store.pool.script(
+                "select fixture.set_step_usage(new_steps => \(StepLimit.steps), keys => '{k}')")
             let refusal = try memory.write(.start(), step: "z", token: 1)
             #expect(try await ledger.write(.start(), step: "z", of: claim) == refusal && refusal != .started)
         }

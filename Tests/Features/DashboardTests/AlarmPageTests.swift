@@ -117,9 +117,7 @@ struct AlarmPageTests {
             try await web.fleet.store.playAttempt("failed", [:], then: .broken)
             try await web.fleet.store.pool.script(
                 """
-                insert into gaia.pause (scope, reason) values ('*', ''), ('test.t7.v1', ''), ('test.t8.v1', '');
-                insert into gaia.instance (service, name, address, port, ttl) values ('chat', 'a', '10.0.0.1', 80, '1 hour');
-                insert into gaia.route (prefix, service) values ('/chat', 'chat'), ('/shop', 'shop')
+                select fixture.add_pauses('{*,test.t7.v1,test.t8.v1}'), fixture.add_service('chat', '{a}'), fixture.add_service('shop')
                 """)
             try await web.fleet.store.reportChecks(gateway: "g", failing: ["chat/a"], validFor: .seconds(3_600))
             try await Visitor.use(web.url) { visitor in

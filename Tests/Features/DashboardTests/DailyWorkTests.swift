@@ -114,7 +114,7 @@ struct DailyWorkTests {
                 try await visitor.open("/schedule-form?name=backup", showing: "Edit backup")
                 try await visitor.act("Save", "The schedule is unchanged")
                 try await visitor.open("/schedule-form?name=backup", showing: "Edit backup")
-                try await store.pool.script("update gaia.cron set subject = 'bolt'")
+                try await store.pool.script("select fixture.set_schedule_subject('bolt')")
                 try await visitor.click("Save")
                 try await visitor.sees("Change this schedule?", in: "dialog")
                 try await visitor.dismiss(after: "Yes", "in the meantime")
@@ -132,8 +132,7 @@ struct DailyWorkTests {
         try await HTTPFleet.use(workers: 0) { web in
             try await web.fleet.store.pool.script(
                 #"""
-                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, finished_at, errors)
-                select subsystem, key, subsystem || '.work.v1', 'cancelled', 1, payload, '', now(), errors::jsonb from (values
+                select fixture.add_job(key, 'cancelled', subsystem, subsystem || '.work.v1', payload, errors => errors::jsonb) from (values
                     ('test', 'python', '{"name":"M\u00fcller \ud83d\ude00","order":17}', '[]'),
                     ('test', 'php', '{"url":"a\/b","text":"say \"hi\" 100%"}', '[{"code":"timeout","message":"No answer from Acme"}]'),
                     ('other', 'secret', '{"password":"hunter2"}', '[{"code":"timeout","message":"password=hunter2"}]')
@@ -179,8 +178,7 @@ struct DailyWorkTests {
             func add(_ numbers: String) async throws {
                 try await store.pool.script(
                     """
-                    insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, finished_at)
-                    select 'test', n, 'test.work.v1', case when n % 50 = 0 then 'cancelled' else 'succeeded' end, 1, '{}', '', now()
+                    select fixture.add_job(n::text, case when n % 50 = 0 then 'cancelled' else 'succeeded' end, type => 'test.work.v1')
                     from generate_series(\(numbers)) n
                     """)
             }
@@ -212,7 +210,7 @@ struct DailyWorkTests {
         try await HTTPFleet.use(definitions: [definition], settings: Self.patient) { web in
             let store = web.fleet.store
             let admin = try await FormClient(http: web.http, site: web.url).signedIn(HTTPFleet.token)
-            try await store.pool.script("update gaia.worker set release = 'r41'")
+            try await store.pool.script("select fixture.report_release('r41')")
             try await web.fleet.enqueue([try Job(Work(), key: "k"), try Job(Work(), key: "long")])
             _ = try await web.fleet.mailbox.result(of: "k")
             let worker = try await eventually("the long job") { try await web.fleet.job("long")?.workerID }
@@ -223,11 +221,11 @@ struct DailyWorkTests {
 
             try await store.pool.script(
                 """
-                update gaia.worker set release = 'r42';
+                select fixture.report_release('r42');
                 select gaia.enqueue_known('test.work.v1', '{"text": "a"}', 'stored')
                 """)
             _ = try await web.fleet.mailbox.result(of: "stored")
-            try await store.pool.script("update gaia.worker set release = null")
+            try await store.pool.script("select fixture.report_release(null)")
             #expect(try await web.get("/v1/jobs/test/k").json["errors"]?[0]?["release"]?.string == "r41")
             #expect(try await web.get("/v1/jobs/test/stored").json["release"]?.string == "r42")
             #expect(try await admin.get("/job?id=test/k").text.contains("(release r41): permanent bug"))
@@ -243,9 +241,9 @@ struct DailyWorkTests {
             #expect(try await web.post(#"{"jobs": [\#(chain.joined(separator: ","))]}"#).status < 300)
             try await web.fleet.store.pool.script(
                 """
-                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, run, started_at, claimed_at, finished_at)
-                select 'test', 'page-' || n, 'test.page.v1', case when n = 7 then 'discarded' else 'succeeded' end, 1, '{}', '', 'r',
-                    now() - interval '1 hour', now() - interval '1 hour', now() - interval '1 hour' + case n when 23 then 95 else 2 end * interval '1 s'
+                select fixture.add_job('page-' || n, case when n = 7 then 'discarded' else 'succeeded' end, type => 'test.page.v1',
+                    run => 'r', started_at => now() - interval '1 hour', claimed_at => now() - interval '1 hour',
+                    finished_at => now() - interval '1 hour' + case n when 23 then 95 else 2 end * interval '1 s')
                 from generate_series(1, 40) n
                 """)
             try await Visitor.use(web.url) { visitor in
@@ -256,7 +254,7 @@ struct DailyWorkTests {
                 try await visitor.click("100 %")
                 try await visitor.wait("Math.round($('.box').getBoundingClientRect().width) === 160")
                 try await web.fleet.store.pool.script(
-                    "update gaia.job set finished_at = finished_at + '1 s' where key = 'page-23'")
+                    "select fixture.age('job finished', '-1 s', '{page-23}')")
                 try await visitor.sees("96 s", in: ".box.folded")
                 try await visitor.wait("!(\(fits))")
                 try await visitor.click("Fit")

@@ -92,7 +92,7 @@ struct HistoryPageTests {
                 ("test.steady.v1", .seconds(2 * 3_600), successes(10, taking: .milliseconds(2_050))),
             ])
             try await store.pool.script(
-                "insert into gaia.release (subsystem, name, at) values ('test', '<b>2.4', now() - interval '3 hours')")
+                "select fixture.add_past_release('<b>2.4', '3 hours')")
             try await Visitor.use(web.url) { visitor in
                 try await follow(visitor, "nav a[href=\"/types\"]")
                 try await visitor.sees("300 ms50 % slower", in: "[aria-label=Types]")
@@ -125,7 +125,7 @@ struct HistoryPageTests {
             let store = web.fleet.store
             try await store.addHistory([(Self.type, .seconds(20 * 60), successes(50, taking: .milliseconds(100)))])
             try await store.pool.script(
-                "insert into gaia.release (subsystem, name, at) values ('test', 'r2', now() - interval '3 minutes')")
+                "select fixture.add_past_release('r2', '3 minutes')")
             let viewer = try await FormClient(http: web.http, site: web.url).signedIn(web.addToken("bo", "view"))
             #expect(try await viewer.get("/type?name=\(Self.type)").text.contains("r2</bdi>: no comparison yet"))
             try await store.addHistory([(Self.type, .zero, successes(10, taking: .milliseconds(400)))])

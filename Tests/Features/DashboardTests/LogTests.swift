@@ -133,7 +133,7 @@ struct JobLogPageTests {
                 let page = try await viewer.get(path)
                 #expect(page.status == 200 && !page.text.contains("quoted"), "\(path)")
             }
-            try await store.pool.script("update gaia.job set subject = 'mina'")
+            try await store.pool.script("select fixture.set_subject('mina')")
             _ = try await store.beginErasure(of: "mina", patience: testTimeout)
             _ = try await store.eraseJobs(of: "mina", patience: testTimeout)
             #expect(try await store.discardedGroups().isEmpty)

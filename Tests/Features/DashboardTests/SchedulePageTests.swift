@@ -37,7 +37,7 @@ struct SchedulePageTests {
                 let answer = try await web.get("/v1/schedules/backup").json
                 #expect(answer["state"]?.string == "failing" && answer["runs"]?[0]?["code"]?.string == "disk-full")
 
-                try await store.pool.script("delete from gaia.job; update gaia.cron_result set check_at = now()")
+                try await store.pool.script("select fixture.lose_jobs(); select fixture.expire('tick result check')")
                 try await visitor.open("/schedules?name=backup", showing: "Its jobs were deleted")
                 try await visitor.sees("26 of 26 failed")
                 try await visitor.sees("disk-full")
@@ -60,7 +60,7 @@ struct SchedulePageTests {
                     try await web.fleet.store.put(Self.schedule("n"))
                     try await visitor.open("/schedules?name=n", showing: "It has not run yet")
                     try await visitor.act("Run now", "was created")
-                    try await web.fleet.store.pool.script("delete from gaia.cron")
+                    try await web.fleet.store.pool.script("select fixture.lose_schedules()")
                 }
             }
         }

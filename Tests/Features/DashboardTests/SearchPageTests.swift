@@ -11,9 +11,9 @@ struct SearchPageTests {
         try await HTTPFleet.use(workers: 0, settings: ["GAIA_PAGES_TIMEOUT_MS": "120000"]) { web in
             try await web.fleet.store.pool.script(
                 """
-                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, finished_at, created_at, subject)
-                select 'test', 'order-' || n || '.', 'test.work.v1', case when n % 10 = 0 then 'cancelled' else 'succeeded' end, 1, '{}',
-                    '', now(), now() - (n - 0.5) * interval '1 hour', case when n <= 60 then 'acme' when n <= 70 then 'acme-eu' else 'bolt' end
+                select fixture.add_job('order-' || n || '.', case when n % 10 = 0 then 'cancelled' else 'succeeded' end,
+                    type => 'test.work.v1', created_at => now() - (n - 0.5) * interval '1 hour',
+                    subject => case when n <= 60 then 'acme' when n <= 70 then 'acme-eu' else 'bolt' end)
                 from generate_series(1, 90) n order by md5(n::text)
                 """)
             try await Visitor.use(web.url) { visitor in
@@ -78,7 +78,8 @@ struct SearchPageTests {
         try await store.pool.script(
             """
             select gaia.enqueue_known('test.work.v1', '{}', 'far', delay => '1 day');
-            update gaia.job set created_at = '2020-01-31 20:00Z', not_before = '2090-01-31 20:00Z' where key = 'far'
+            select fixture.set_time('job created', '2020-01-31 20:00Z', '{far}'),
+                fixture.set_time('job delay', '2090-01-31 20:00Z', '{far}')
             """)
         _ = try await visitor.tab.session.send("Emulation.setTimezoneOverride", ["timezoneId": "Asia/Kolkata"])
         try await visitor.value(

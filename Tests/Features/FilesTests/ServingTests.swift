@@ -130,9 +130,10 @@ struct ServingTests {
             }
             try await web.fleet.store.pool.script(
                 """
-                update gaia.job set payload = '{}', errors = jsonb_build_array(jsonb_build_object(
+                select fixture.set_payload('{}'),
+                    fixture.set_errors(jsonb_build_array(jsonb_build_object(
                     'kind', 'transient', 'code', 'c', 'attempt', 1, 'worker', 'w', 'at', now(),
-                    'message', 'step 2 has failed; screenshot: data:shot'))
+                    'message', 'step 2 has failed; screenshot: data:shot')))
                 """)
             let client = try await FormClient(http: web.http, site: web.url).signedIn(HTTPFleet.token)
             #expect(try await client.get("/job?id=shop/k").text.contains("<img src='\(Self.address("shot"))'"))

@@ -17,9 +17,7 @@ struct RegistryTests {
         try await HTTPFleet.use(workers: 0) { web in
             try await web.fleet.store.pool.script(
                 """
-                insert into gaia.instance (service, name, address, port, ttl)
-                select 'chat', name, '10.0.0.1', 80, '1 hour' from unnest(array['a', 'b']) name;
-                insert into gaia.route (prefix, service) values ('/chat', 'chat'), ('/shop', 'shop')
+                select fixture.add_service('chat', '{a,b}'), fixture.add_service('shop')
                 """)
             try await web.fleet.store.reportChecks(gateway: "g", failing: ["chat/a"], validFor: .seconds(3_600))
             let status = try await web.get("/v1/status").text
@@ -127,7 +125,7 @@ struct RegistryTests {
     func owners() async throws {
         try await Isolated.use { place in
             try await place.withStore { store in
-                try await store.pool.script("insert into gaia.leader (term, name) values (1, 'test')")
+                try await store.pool.script("select fixture.add_leader()")
                 for name in ["removed", "expired", "narrowed", "kept"] {
                     _ = try await store.addTestToken(name, ["service:chat"])
                     try await store.putInstance(
@@ -137,7 +135,7 @@ struct RegistryTests {
                 _ = try await store.removeToken("removed")
                 _ = try await store.addTestToken("removed", ["service:chat"])
                 _ = try await store.setToken("narrowed", grants: [Grant("service", "mail")])
-                try await store.pool.script("update gaia.token set expires_at = now() where name = 'expired'")
+                try await store.pool.script("select fixture.expire('token expiry', '{expired}')")
                 _ = try await store.expireInstances(keepingDoubtful: .seconds(600), term: 1)
                 #expect(try await store.instances().map(\.name) == ["kept"])
             }
@@ -154,36 +152,37 @@ struct RegistryTests {
                         ttl: .seconds(3_600))
                 }
                 /// Moves a time into the past, and returns what the leader then does.
-                func age(_ column: String, _ name: String, minutes: Int, term: Int64 = 1) async throws -> [String] {
+                func age(_ event: String, _ name: String, minutes: Int, term: Int64 = 1) async throws -> [String] {
                     try await store.pool.script(
-                        "update gaia.instance set \(column) = now() - interval '\(minutes) min' where name = '\(name)'")
+                        "select fixture.set_time('instance \(event)', now() - interval '\(minutes) min', array['\(name)'])"
+                    )
                     let round = try await store.expireInstances(keepingDoubtful: .seconds(600), term: term)
                     return round.doubtful.map { "doubtful \($0)" } + round.removed.map { "removed \($0)" }
                 }
-                try await store.pool.script("insert into gaia.leader (term, name) values (1, 'test')")
+                try await store.pool.script("select fixture.add_leader()")
                 try await put("gaia-web", "web")
                 for name in "abcdefg" { try await put("chat", String(name)) }
-                #expect(try await age("since", "web", minutes: 120) == [])
-                #expect(try await age("renewed_at", "a", minutes: 61, term: 0) == [])
-                #expect(try await age("renewed_at", "a", minutes: 61) == ["removed chat/a"])
+                #expect(try await age("changed", "web", minutes: 120) == [])
+                #expect(try await age("renewed", "a", minutes: 61, term: 0) == [])
+                #expect(try await age("renewed", "a", minutes: 61) == ["removed chat/a"])
 
                 // Two of six stop together, but one had sent its last heartbeat later.
-                #expect(try await age("renewed_at", "c", minutes: 41) == [])
-                #expect(try await age("renewed_at", "b", minutes: 61) == ["doubtful chat/b"])
-                #expect(try await age("renewed_at", "c", minutes: 61) == ["doubtful chat/c"])
+                #expect(try await age("renewed", "c", minutes: 41) == [])
+                #expect(try await age("renewed", "b", minutes: 61) == ["doubtful chat/b"])
+                #expect(try await age("renewed", "c", minutes: 61) == ["doubtful chat/c"])
                 try await put("chat", "c")
                 #expect(
                     try await store.instances().filter { $0.service == "chat" && $0.state != .up }.map(\.name) == ["b"])
-                #expect(try await age("since", "b", minutes: 1) == [])
-                #expect(try await age("since", "b", minutes: 11) == ["removed chat/b"])
+                #expect(try await age("changed", "b", minutes: 1) == [])
+                #expect(try await age("changed", "b", minutes: 11) == ["removed chat/b"])
 
                 // Nothing is removed during an outage, or for one lease after it.
-                #expect(try await age("renewed_at", "web", minutes: 61) == ["doubtful gaia-web/web"])
-                #expect(try await age("renewed_at", "d", minutes: 61) == ["doubtful chat/d"])
-                #expect(try await age("since", "d", minutes: 600) == [])
+                #expect(try await age("renewed", "web", minutes: 61) == ["doubtful gaia-web/web"])
+                #expect(try await age("renewed", "d", minutes: 61) == ["doubtful chat/d"])
+                #expect(try await age("changed", "d", minutes: 600) == [])
                 try await put("gaia-web", "web")
-                #expect(try await age("since", "d", minutes: 600) == [])
-                #expect(try await age("since", "web", minutes: 61) == ["removed chat/d"])
+                #expect(try await age("changed", "d", minutes: 600) == [])
+                #expect(try await age("changed", "web", minutes: 61) == ["removed chat/d"])
             }
         }
     }

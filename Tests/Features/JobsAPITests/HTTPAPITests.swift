@@ -180,7 +180,7 @@ struct HTTPAPITests {
             #expect(listed?[0]?["payload"]?["text"] == .string("ring"))
 
             try await fleet.fleet.place.withPool { pool in
-                try await pool.script("update gaia.cron set next_at = now() - interval '1 minute'")
+                try await pool.script("select fixture.set_time('next tick', now() - interval '1 minute')")
             }
             try await recorder.wait(for: "the tick") { !$0.isEmpty }
             #expect(recorder.runs.first?.context.key.hasPrefix("cron/morning/1/") == true)

@@ -106,7 +106,7 @@ struct HTTPAPIWaitTests {
             async let enqueued = fleet.post(workJSON("k", "a", #", "delay_ms": 1"#), "?wait=60")
             try await awaitWaiters(1, fleet)
             // Without this row, the worker does not send the message.
-            try await fleet.fleet.place.withPool { try await $0.script("delete from gaia.waiter") }
+            try await fleet.fleet.place.withPool { try await $0.script("select fixture.lose_waiters()") }
             gate.open()
             try await eventually("the job to end") { try await fleet.fleet.job("k")?.state == "succeeded" }
             // This ends the wait early, in the same way as the timeout.

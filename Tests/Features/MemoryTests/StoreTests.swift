@@ -101,8 +101,8 @@ struct MemoryStoreTests {
     private static func addJob(_ key: String, _ memories: Memories) async throws {
         try await memories.pool.script(
             """
-            insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, worker, epoch, claimed_at)
-            values ('memory', '\(key)', 'memory.store.v1', 'running', 5, '{"content":"secret"}', '', 1, 1, now())
+            select fixture.add_job('\(key)', 'running', 'memory', 'memory.store.v1', '{"content":"secret"}',
+                attempts_max => 5, worker => 1, claimed_at => now())
             """)
     }
 
@@ -117,7 +117,7 @@ struct MemoryStoreTests {
             #expect(try await store.store(new, as: Memories.principal, job: "one").memory.id == id)
             #expect(await Self.refusal { try await store.delete(id, as: Memories.principal) } == "unavailable")
 
-            try await memories.pool.script("update gaia.job set state = 'retrying', not_before = now()")
+            try await memories.pool.script("select fixture.back_off_jobs('0')")
             #expect(try await store.delete(id, as: Memories.principal) == 1)
             #expect(try await memories.column("select state from gaia.job where payload !~ 'secret'") == ["cancelled"])
             // A search that has read the memory before the deletion must not return it.

@@ -74,7 +74,7 @@ struct HistoryPlayer {
             from gaia.job where key = '\(key)'
             """)
         // A scheduled row can outlive its job, and must not count as a message of the next one.
-        try await pull.ledger.pool.script("delete from gaia.scheduled_job")
+        try await pull.ledger.pool.script("select fixture.lose_scheduled_rows()")
         return "\(end), runs \(runs)"
     }
 
@@ -89,7 +89,7 @@ struct HistoryPlayer {
         case .fail: try await end(with: .failed(JobFailure(.transient, code: "busy", message: "")))
         case .die, .restart: try await loseWorker(isRestart: event == .restart)
         case .deadline:
-            try await pull.ledger.pool.script("update gaia.job set deadline_at = now() where key = '\(key)'")
+            try await pull.ledger.pool.script("select fixture.expire('job deadline', array['\(key)'])")
         case .pause:
             _ =
                 isPaused

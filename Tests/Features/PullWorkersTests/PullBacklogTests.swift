@@ -100,7 +100,7 @@ struct PullBacklogTests {
             let worker = try await pull.worker("w")
             let failure = LimitError.busy(name: "n", retryAfter: .zero, units: 1_000_000_000_000).failure
             try await pull.settle(pull.claim(worker).head(), .failed(failure), by: worker)
-            try await pull.ledger.pool.script("update gaia.limit_wait set opens_at = now()")
+            try await pull.ledger.pool.script("select fixture.expire('limit wait')")
             #expect(try await pull.keys(worker) == ["greedy"])
             let soon = "select count(*)::text from gaia.limit_wait where paid_until < now() + interval '62 seconds'"
             #expect(try await pull.value(soon) == "1")
@@ -115,7 +115,7 @@ struct PullBacklogTests {
             let worker = try await pull.worker("w")
             let failure = LimitError.busy(name: "n", retryAfter: .zero).failure
             for claim in try await pull.claim(worker) { try await pull.settle(claim, .failed(failure), by: worker) }
-            try await pull.ledger.pool.script("update gaia.limit_wait set opens_at = now(), paid_until = now()")
+            try await pull.ledger.pool.script("select fixture.expire('limit wait'), fixture.expire('limit debt')")
             for key in ["a", "b"] {
                 let claims = try await pull.claim(worker)
                 #expect(claims.map(\.identity.key) == [key])
@@ -135,7 +135,8 @@ struct PullBacklogTests {
                 #expect(claim.identity.key == expected)
                 try await pull.settle(claim, expected == "new" ? .handedBack : .succeeded(output: "1"), by: old)
             }
-            try await pull.ledger.pool.script("update gaia.backlog set not_before = now() where state = 'away'")
+            try await pull.ledger.pool.script(
+                "select fixture.expire('backlog delay', array(select key from gaia.backlog where state = 'away'))")
             #expect(try await pull.keys(pull.worker("other")) == ["new"])
             #expect(try await pull.record("new").attempt == 1)
         }
@@ -204,7 +205,7 @@ struct PullBacklogTests {
             let worker = try await pull.worker("w")
             #expect(try await pull.keys(worker, atMost: 1) == ["small"])
             try await pull.offer(["a", "b", "c"])
-            try await pull.ledger.pool.script("update gaia.job set payload = to_json(repeat('x', 3000000))::text")
+            try await pull.ledger.pool.script("select fixture.set_payload(to_json(repeat('x', 3000000))::text)")
             #expect(try await [pull.keys(worker), pull.keys(worker)] == [["a", "b"], ["c"]])
         }
     }
@@ -213,7 +214,7 @@ struct PullBacklogTests {
     func sharedSize() async throws {
         try await withSubsystem { pull in
             try await pull.offer(["a", "b"])
-            try await pull.ledger.pool.script("update gaia.job set step_bytes = \(2 * StepLimit.totalBytes)")
+            try await pull.ledger.pool.script("select fixture.set_step_usage(new_bytes => \(2 * StepLimit.totalBytes))")
             let callers = [try await pull.worker("first"), try await pull.worker("second")]
             let answers = try await pull.store.claim(together: callers.map { PullRequest($0, id: "r", jobsMax: 1) })
             #expect(answers.compactMap { $0?.jobs.count }.sorted() == [0, 1])

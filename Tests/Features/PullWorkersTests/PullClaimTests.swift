@@ -217,7 +217,8 @@ struct PullClaimTests {
             }
             #expect(try await pull.sweep() == 1)
             // The claim has found one of them locked, and left it alone for a moment.
-            try await pull.ledger.pool.script("update gaia.backlog set not_before = now() where state = 'away'")
+            try await pull.ledger.pool.script(
+                "select fixture.expire('backlog delay', array(select key from gaia.backlog where state = 'away'))")
             #expect(try await pull.keys(other) == ["locked-1", "locked-2"])
         }
     }

@@ -40,7 +40,7 @@ struct PullLogTests {
             try await pull.enqueue("k")
             let worker = try await pull.register("a")
             let job = try await worker.claim()
-            try await pull.store.pool.script("update gaia.job set claimed_at = '2020-01-01 00:00Z'")
+            try await pull.store.pool.script("select fixture.set_time('job claimed', '2020-01-01 00:00Z')")
             let lines: [String] = [0, 1_600_000_000_000, 1 << 53].map { (time: Int) in
                 #"{"text": "a", "at_ms": \#(time)}"#
             }

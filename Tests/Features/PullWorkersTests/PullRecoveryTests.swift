@@ -10,7 +10,7 @@ import Testing
 @Suite("Pull workers with deadlines, lost messages and restores", .timeLimit(.minutes(30)))
 struct PullRecoveryTests {
     /// Makes the ledger look as if it had been in another database.
-    private static let move = "update gaia.timeline set database_oid = 1"
+    private static let move = "select fixture.pretend_restore()"
 
     @Test("A deadline starts with the first claim")
     func deadline() async throws {
@@ -35,9 +35,9 @@ struct PullRecoveryTests {
             _ = try await pull.claim(pull.session("me"), atMost: 1)
             try await pull.ledger.pool.script(
                 """
-                delete from gaia.backlog where key = 'without-row';
-                update gaia.job set message_seen_at = now() - interval '1 hour';
-                insert into gaia.queue (subsystem, checked_until) values ('session', now());
+                select fixture.lose_backlog_rows('{without-row}');
+                select fixture.set_time('message seen', now() - interval '1 hour');
+                select fixture.mark_queue_checked('session');
                 """)
             var findings: [String: QueueFindings] = [:]
             _ = try await pull.store.compare(pages: 0..<1_000, wait: .zero, into: &findings)

@@ -53,7 +53,7 @@ struct PullStatusTests {
             }
 
             try await pull.store.pool.script(
-                "update gaia.worker set renewed_at = now() - interval '1 day' where name = 'cutter'")
+                "select fixture.set_time('worker renewed', now() - interval '1 day', '{cutter}')")
             #expect(try await pull.gaia("job", "explain", "running").contains("has lost its connection"))
         }
     }

@@ -304,7 +304,8 @@ struct PullStepTests {
             #expect(try await worker.step(action, "go", job, members).state == "waiting")
             if hasOtherWait { try await worker.step("signal", "never", job) }
             // The leader ends the signal's wait, and the copy itself ends the sleep.
-            try await pull.store.pool.script("update gaia.step set until = now() where kind = 'sleep'")
+            try await pull.store.pool.script(
+                "select fixture.expire('step wait', array(select name from gaia.step where kind = 'sleep'))")
             if action == "signal" { try await pull.signal("go", to: "k") }
             try await eventually("the leader to follow the signal") { try await pull.web.count("wake") == 0 }
             #expect(try await worker.step(action, "go", job, members).state == "succeeded")
@@ -445,7 +446,7 @@ struct PullStepTests {
             defer { try? stopped.signal(SIGKILL) }
             try #require(try await stopped.awaitOutput(containing: "can be stopped", within: testTimeout))
             try await stopped.pause()
-            try await pool.script("update gaia.worker set lease_until = renewed_at + '1s' where name = 'stopped'")
+            try await pool.script("select fixture.shorten_lease('1s', '{stopped}')")
             try await eventually("its lease to end") {
                 try await pull.store.workerLiveness().allSatisfy { $0.name != "stopped" }
             }

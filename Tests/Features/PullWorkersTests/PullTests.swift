@@ -24,7 +24,7 @@ struct PullTests {
             )
             try await pull.fleet.place.withPool {
                 try await $0.script(
-                    "select gaia.enqueue('demo.greet.v1', '{}', 'sql'); update gaia.cron set next_at = now()")
+                    "select gaia.enqueue('demo.greet.v1', '{}', 'sql'); select fixture.expire('next tick')")
             }
             let worker = try await pull.register("w")
             for number in 1...4 {
@@ -156,15 +156,15 @@ struct PullTests {
             let task = try await first.claim()
             #expect(task["max_attempts"]?.int == 3)
             for _ in 1...2 { try await first.send("progress", job: task, #", "note": "the lexer is done""#) }
-            try await change("update gaia.pull_subsystem set claim_limit_ms = 1")
+            try await change("select fixture.set_claim_limit(1)")
             try await eventually("the claim to expire") { try await pull.web.count("pull_claim") == 0 }
-            try await change("update gaia.pull_subsystem set claim_limit_ms = 600000")
+            try await change("select fixture.set_claim_limit(600000)")
             let again = try await second.claim()
             #expect(again["notes"]?.text() == #"[{"note":"the lexer is done","session":"first"}]"#)
             #expect(try await first.send("complete", job: task).json["code"]?.string == "stale_token")
 
             try await change(
-                "update gaia.worker set lease_until = renewed_at + interval '2 seconds' where name = 'second'")
+                "select fixture.shorten_lease('2 seconds', '{second}')")
             let last = try await first.claim()
             #expect(last["attempt"]?.int == 2 && last["token"]?.int == 3)
             #expect(try await second.send("complete", job: again).json["code"]?.string == "stale_epoch")

@@ -19,7 +19,7 @@ struct FeatureIsolationTests {
 
     private func shortenLease(_ pull: PullFleet) async throws {
         try await pull.store.pool.script(
-            "update gaia.worker set lease_until = renewed_at + interval '1 second' where name = 'lost'")
+            "select fixture.shorten_lease('1 second', '{lost}')")
     }
 
     private func awaitReady(_ key: String, _ pull: PullFleet) async throws {
@@ -88,7 +88,7 @@ struct FeatureIsolationTests {
             try await pool.script("select gaia.enqueue('gaia.noop.v1', '{}', 'plain')")
             #expect(try await mailbox.result(of: "plain").outcome == "succeeded")
             // As retention does after a week.
-            try await pool.script("delete from gaia.worker where name = 'lost'")
+            try await pool.script("select fixture.lose_workers('{lost}')")
 
             try await pool.script(defining("return null"))
             try await awaitReady("task", pull)

@@ -49,8 +49,7 @@ struct PullChoiceTests {
         try await PullLedger.with { pull in
             try await pull.offer("first", lesson: "l")
             let arriving = """
-                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash)
-                select subsystem, 'second', type, 'queued', attempts_max, payload, payload_hash from gaia.job;
+                select fixture.add_job('second', 'queued', subsystem, type, payload, payload_hash, attempts_max) from gaia.job;
                 select gaia.admit('session', '{second}')
                 """
             let tasks: Int = try await pull.store.pool.overlap(arriving) {
@@ -65,10 +64,10 @@ struct PullChoiceTests {
     func readyDuringErasure() async throws {
         try await PullLedger.with { pull in
             try await pull.offer(Job(SessionTask(title: "Help Zoe"), key: "k", subject: "zoe"))
-            try await pull.store.pool.script("update gaia.backlog set state = 'away'")
+            try await pull.store.pool.script("select fixture.set_backlog_state('away')")
             _ = try await pull.store.beginErasure(of: "zoe", patience: testTimeout)
             try await pull.store.pool.overlap("select gaia.erase_jobs('zoe', 10)") {
-                try await pull.store.pool.script("update gaia.backlog set state = 'ready'")
+                try await pull.store.pool.script("select fixture.set_backlog_state('ready')")
             }
             #expect(try await pull.value("select count(*) from gaia.task") == 0)
         }
@@ -270,7 +269,7 @@ struct PullChoiceTests {
                 """
                 select gaia.enqueue_known('session.task.v1', '{"title": "t"}', key) from unnest('{valid, misspelt}'::text[]) key;
                 select gaia.enqueue_known('session.other.v1', '{"title": "t"}', 'other');
-                update gaia.job set payload = '{"title": "t", "path": ["a"]}' where key = 'misspelt'
+                select fixture.set_payload('{"title": "t", "path": ["a"]}', '{misspelt}')
                 """)
             let due = try await pull.store.normalise(pull.store.due(atMost: 9), term: pull.term)
             #expect(due.map(\.isForBacklog) == [true, true, true])
@@ -391,7 +390,7 @@ struct PullChoiceTests {
             _ = try await pull.store.cancel(JobIdentity(subsystem: "session", key: "early"), reason: "no")
             for key in ["early", "cancelled", "late", "a", "b", "c"] { try await pull.offer(key) }
             _ = try await pull.store.cancel(JobIdentity(subsystem: "session", key: "cancelled"), reason: "no")
-            try await pull.ledger.pool.script("update gaia.job set deadline_at = now() where key = 'late'")
+            try await pull.ledger.pool.script("select fixture.expire('job deadline', '{late}')")
             _ = try await pull.store.pause("session.task.v1", reason: "")
             #expect(try await pull.keys(me, atMost: 2) == [])
             _ = try await pull.store.resume("session.task.v1")

@@ -81,7 +81,7 @@ struct QuestionTests {
             try await pool.script("select gaia.retry('session', 'retried')")
             try await pool.script(#"select gaia.retry('session', 'changed', '{"title":"Other"}')"#)
             try await pool.script("select gaia.remove_details('session', '{old}')")
-            try await pool.script("insert into gaia.erased_person (hash) values (gaia.text_hash('noor'))")
+            try await pool.script("select fixture.list_as_erased('noor')")
             try await pool.script("select gaia.erase_jobs('noor', 10)")
             for key in ["changed", "old", "erased"] {
                 #expect(try await answer(numbers[key] ?? 0, pull).contains("there is no question"), "\(key)")

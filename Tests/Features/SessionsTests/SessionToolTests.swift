@@ -92,7 +92,7 @@ struct SessionToolTests {
 
             try await offer(pull, "third", #""capabilities": ["gpu"]"#)
             try await pull.fleet.place.withPool {
-                try await $0.script("update gaia.ready_task set since = now() - interval '1 hour'")
+                try await $0.script("select fixture.set_time('task entered', now() - interval '1 hour')")
             }
             try await ada.send("progress", job: first, #", "question": "Which branch?""#)
             #expect(try await pull.store.fleetState().workers == 1)

@@ -14,7 +14,7 @@ struct AlertTests {
                 try await school.rows("select teacher, learner, alert_state from usability.struggling") == [
                     "kim,ada,open"
                 ])
-            try await school.run("update usability.alert set opened_at = now() - interval '3 minutes'")
+            try await school.run("select fixture.set_time('alert opened', now() - interval '3 minutes')")
             try await school.tick()
             #expect(try await school.answer("ada", "acknowledged"))
             try await school.record(school.events(.correct, "ada", ago: -1))
@@ -25,7 +25,8 @@ struct AlertTests {
                     == ["open", "escalated", "acknowledged", "helped"].map { "class.7b.alert.\($0)" })
             try await school.run(
                 """
-                update usability.alert set created_at = now() - interval '9 minutes', closed_at = now() - interval '6 minutes';
+                select fixture.set_time('alert created', now() - interval '9 minutes'),
+                    fixture.set_time('alert closed', now() - interval '6 minutes');
                 """)
             try await school.record(school.events(.correct, "ada", ago: 300))
             try await school.tick()
@@ -82,7 +83,7 @@ struct AlertTests {
             #expect(try await alerted().count == 6)
             // Four alerts are allowed in 17 minutes.
             for (minutes, last) in [(10, "i"), (18, "a")] {
-                try await school.run("update usability.alert set created_at = now() - interval '\(minutes) minutes'")
+                try await school.run("select fixture.set_time('alert created', now() - interval '\(minutes) minutes')")
                 try await school.record(school.events(.error, "a"))
                 #expect(try await alerted().hasSuffix(last))
             }
@@ -167,7 +168,7 @@ struct AlertTests {
         try await TestSchool.use { school in
             try await school.record(school.events(.error, "ada", times: 5))
             try await school.answer("ada", "false_alarm")
-            try await school.run("update usability.member set ended_at = 'epoch'")
+            try await school.run("select fixture.set_time('membership ended', 'epoch')")
             try await school.record(school.events(.error, "ada", times: 5, ago: -1))
             #expect(try await school.alerts() == ["ada,false_alarm"])
             try await school.record(school.events(.error, "ada", times: 2, ago: -2))
@@ -242,7 +243,7 @@ struct AlertTests {
             try await school.run(
                 """
                 update usability.member set history = overlay(history placing int8send(0) from 1);
-                update usability.class set working_since = now() - interval '1 hour'
+                select fixture.set_time('class began work', now() - interval '1 hour')
                 """)
             try await school.store.review(enqueuedAt: WallClock.milliseconds - (isLate ? 100_000 : 0))
             #expect(
@@ -257,7 +258,7 @@ struct AlertTests {
             #expect(try await school.rows("select from gaia.job").isEmpty)
             try await school.record(school.events(.correct, "ada"))
             try await school.tick()
-            try await school.run("update usability.upkeep set review_due_at = review_due_at - interval '1 minute'")
+            try await school.run("select fixture.age('usability review', '1 minute')")
             try await school.tick()
             #expect(try await school.rows("select type from gaia.job") == ["usability.review.v1"])
             #expect(try await school.rows("select state from usability.learner_state") == ["system_slow"])

@@ -36,7 +36,7 @@ struct StorageContractTests {
         try await TestSchool.use(storage) { school in
             try await school.record(
                 school.events(.error, "old", ago: 5 * 86_400) + school.events(.error, "new", ago: 86_400))
-            try await school.run("update usability.upkeep set pruned_at = 'epoch'")
+            try await school.run("select fixture.set_time('usability pruned', 'epoch')")
             var settings = UsabilitySettings()
             settings.retentionDays = 2
             let store = UsabilityStore(pool: school.store.pool, settings)

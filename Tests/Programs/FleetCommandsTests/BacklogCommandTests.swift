@@ -67,7 +67,7 @@ struct BacklogCommandTests {
     func weightsMax() async throws {
         try await Ledger.with { ledger in
             try await ledger.pool.script(
-                "insert into gaia.subject_weight select 'test', n, 2 from generate_series(1, \(FleetStore.weightsMax)) n"
+                "select fixture.add_weight(n::text, 2) from generate_series(1, \(FleetStore.weightsMax)) n"
             )
             #expect(try await !ledger.store.setWeight(3, of: "new", in: "test"))
             #expect(try await ledger.store.setWeight(3, of: "1", in: "test"))
@@ -88,7 +88,7 @@ struct BacklogCommandTests {
             try await store.seedBacklog("g1", "g2", subject: "bolt", group: "order-17")
             try await store.seedBacklog("h1", "h2", subject: "bolt", group: "order-18")
             for key in ["g1", "h1"] { try await store.failInBacklog(key) }
-            try await store.pool.script("update gaia.backlog set since = now() - interval '1 hour'")
+            try await store.pool.script("select fixture.set_time('backlog entered', now() - interval '1 hour')")
 
             let list = try await local("backlog list test")
             #expect(list.contains(/test +fair +5 +3 +0 +2\b/) && list.contains(/acme +test +3\b/), "\(list)")
@@ -118,7 +118,7 @@ struct BacklogCommandTests {
                 try await store.backlogs(countMax: countMax).first { $0.subsystem.name == "test" }
             }
             try await store.seedBacklog("old", subject: "zeta")
-            try await ledger.pool.script("update gaia.backlog set since = now() - interval '1 hour'")
+            try await ledger.pool.script("select fixture.set_time('backlog entered', now() - interval '1 hour')")
             try await store.seedBacklog("a1", "a2", "a3", "a4", subject: "acme")
             let capped = try #require(try await backlog(3))
             #expect(capped.waiting == 3 && capped.oldestSeconds >= 3_600 && capped.unservedTypes == ["test.work.v1"])
@@ -160,8 +160,8 @@ struct BacklogCommandTests {
             try await store.seedBacklog("g1", "g2", "g3", group: "order")
             try await ledger.pool.script(
                 """
-                update gaia.job set state = 'retrying', not_before = now() + interval '1 hour' where key = 'g1';
-                update gaia.backlog set state = 'away' where key = 'g1';
+                select fixture.back_off_jobs('1 hour', '{g1}');
+                select fixture.set_backlog_state('away', '{g1}');
                 """)
             try await expect("g1", "retrying", "Its next attempt")
             try await expect("g3", "behind", "third in its group 'order', behind test/g1, which retries at 20")

@@ -21,7 +21,7 @@ struct CronCommandTests {
     private func miss(_ fleet: TestFleet) async throws {
         try await fleet.place.withPool { pool in
             try await pool.script(
-                "update gaia.cron set next_at = date_trunc('year', now(), 'UTC') - interval '2 years'")
+                "select fixture.set_time('next tick', date_trunc('year', now(), 'UTC') - interval '2 years')")
         }
     }
 

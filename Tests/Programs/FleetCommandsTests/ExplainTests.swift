@@ -162,10 +162,10 @@ struct ExplainTests {
             // The worker reports a cancelled handler after a few seconds. It reads only recent requests, so with an
             // old one the job stays as it is, however long the command takes.
             try await fleet.store.pool.script(
-                "insert into gaia.cancellation values ('test', 'deaf', now() - interval '1 hour', 'enough')")
+                "select fixture.add_cancellation('deaf', 'enough', now() - interval '1 hour')")
             let told = try await explain(fleet, "deaf")
             #expect(told.cause == "cancelling" && told.sentence.contains("enough"), "\(told)")
-            try await fleet.store.pool.script("update gaia.cancellation set requested_at = now()")
+            try await fleet.store.pool.script("select fixture.set_time('cancel requested', now())")
             try await eventually("the handler to be reported") {
                 try await explain(fleet, "deaf").cause == "not-stopping"
             }
@@ -187,7 +187,7 @@ struct ExplainTests {
                         try await explain(fleet, "k").cause == "worker-silent"
                     }
                     try await fleet.place.withPool {
-                        try await $0.script("update gaia.worker set epoch = epoch + 1, state = 'gone'")
+                        try await $0.script("select fixture.mark_gone(), fixture.raise_epoch(1)")
                     }
                     let lost = try await explain(fleet, "api/k", cause: "worker-lost")
                     #expect(lost.sentence.contains("Attempt 1 on victim was lost"), "\(lost)")

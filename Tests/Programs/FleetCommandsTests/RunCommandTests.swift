@@ -66,7 +66,7 @@ struct RunCommandTests {
                 CronSchedule(
                     name: "nightly", expression: CronExpression("@yearly"), type: Work.type,
                     payload: #"{"text":"plan"}"#))
-            try await fleet.store.pool.script("update gaia.cron set next_at = date_trunc('year', now(), 'UTC')")
+            try await fleet.store.pool.script("select fixture.set_time('next tick', date_trunc('year', now(), 'UTC'))")
             let runs = try await recorder.wait(for: "a part") { $0.contains { $0.work.text == "part" } }
             let name = runs[0].context.key
             try await eventually("the plan to end") { try await fleet.job(name)?.state == "succeeded" }

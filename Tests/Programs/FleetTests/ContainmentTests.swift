@@ -167,7 +167,7 @@ struct ContainmentTests {
             // The last try.
             try await eventually("the leader to give up") {
                 try await fleet.store.pool.script(
-                    "update gaia.unpublished set tries = 13, due_at = now() where due_at > now()"
+                    "select fixture.skip_to_last_publish()"
                 )
                 return try await value(fleet, "select count(*) from gaia.unpublished where is_given_up")
                     == "395"
@@ -181,12 +181,12 @@ struct ContainmentTests {
             var first = try await place.take(5, from: "full")
             // A subscriber that takes some results again gets new tries for all.
             try await fleet.store.pool.script(
-                "update gaia.unpublished set tries = 13, due_at = now(), is_given_up = false")
+                "select fixture.skip_to_last_publish(revives => true)")
             first += try await place.take(10, from: "full")
             #expect(try await value(fleet, "select count(*) from gaia.unpublished where is_given_up") == "0")
             try await eventually("the leader to give up again") {
                 try await fleet.store.pool.script(
-                    "update gaia.unpublished set tries = 13, due_at = now() where due_at > now()"
+                    "select fixture.skip_to_last_publish()"
                 )
                 return try await value(fleet, "select count(*) from gaia.unpublished where is_given_up")
                     == "380"
@@ -279,8 +279,7 @@ struct ContainmentTests {
             // The command waits for this one, which never lets go.
             try await pull.store.pool.script(
                 """
-                insert into gaia.worker (name, host, process_id, version, subsystems, slots, lease_until, mode)
-                values ('slow', '', 1, '', '{demo}', 1, now() + interval '1 hour', 'intake')
+                select fixture.add_worker('slow', '{demo}', mode => 'intake')
                 """)
             let command = try Program.start(
                 try Program.gaia, ["subsystem", "remove", "demo"], environment: place.environment)
@@ -290,7 +289,7 @@ struct ContainmentTests {
             #expect(try await gaia(place, "subsystem", "list").contains(try Regex("demo +fair +pull")))
 
             try await pull.store.pool.script(
-                "delete from gaia.worker where name = 'slow'; update gaia.subsystem set removing_until = now()")
+                "select fixture.lose_workers('{slow}'); select fixture.expire('subsystem removal')")
             try await pull.enqueue("k")
             let worker = try await pull.register("one", #", "subsystems": ["demo"]"#)
             #expect(try await worker.send("complete", job: try await worker.claim()).status == 200)

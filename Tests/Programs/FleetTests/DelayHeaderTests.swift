@@ -85,7 +85,8 @@ struct DelayHeaderTests {
                 keys.append("first")
             }
             for key in keys { try await eventually("\(key) to be stored") { try await fleet.job(key) != nil } }
-            try await fleet.store.pool.script("update gaia.job set expires_at = now() where expires_at is not null")
+            try await fleet.store.pool.script(
+                "select fixture.expire('job expiry', array(select key from gaia.job where expires_at is not null))")
             for key in keys { #expect(try await fleet.mailbox.reply(key).errorCode == "expired") }
             gate.open()
             let survivors = mode == .fair ? ["gate", "next"] : ["gate"]

@@ -123,8 +123,7 @@ struct ForgetTests {
         try await fleet.store.pool.script(
             """
             select gaia.enqueue('test.work.v1', '{"text": "\(Self.name)"}', 'waiting', '1 day', subject => '\(Self.person)');
-            insert into gaia.cron (name, expression, zone, type, payload, subject, next_at)
-            values ('hers', '@yearly', 'UTC', 'test.work.v1', '{}', '\(Self.person)', now() + interval '1 day')
+            select fixture.add_schedule('hers', '@yearly', now() + interval '1 day', 'test.work.v1', '\(Self.person)')
             """)
     }
 
