@@ -38,6 +38,6 @@ def use_rig(servers: Servers, tmp_path: Path) -> Iterator[Rig]:
     yield rig
     rig.processes.kill()
     # The workers of the next test have another directory.
-    rig.sql("delete from gaia.root returning 1")
+    rig.fixture("lose_roots()")
     for log in sorted(tmp_path.glob("*.log")):
         print(f"--- {log.name}\n{log.read_text()[-4000:]}")

@@ -82,6 +82,7 @@ class Servers:
         self.environment = self.plain | {"GAIA_AMQP_URL": amqp_url, "GAIA_DATABASE_URL": database_url} | settings
         self.gaia("migrate")
         self.connection = psycopg.connect(database_url, autocommit=True)
+        self.has_fixtures = False
         self.gaia("topology", "apply")
         grants = ["work:*", "enqueue:*", "read:*", "cancel:*", "signal:*", "view", "operate"]
         grants += ["write-file:*", "credential:*", "command:*", "key:*", "group:*", "run:*", "lock:*", "limit:*"]
@@ -96,6 +97,13 @@ class Servers:
         done = subprocess.run([self.program, *arguments], env=environment, capture_output=True, text=True, timeout=PATIENCE)
         assert done.returncode == status, done.stdout + done.stderr
         return done.stdout
+
+    def fixture(self, call: str, *values: object) -> None:
+        """Calls a function of Tests/Support/fixtures.sql. The first call creates them, so that the dump of a release has none."""
+        if not self.has_fixtures:
+            self.connection.execute((ROOT / "Tests/Support/fixtures.sql").read_bytes())
+            self.has_fixtures = True
+        self.connection.execute(f"select fixture.{call}".encode(), values or None)
 
     def web(self, processes: Processes, port: int, lease_ms: int = 30_000, **settings: str) -> Process:
         settings |= {"GAIA_HTTP_LISTEN": f"127.0.0.1:{port}", "GAIA_PULL_LEASE_MS": str(lease_ms)}
@@ -161,6 +169,7 @@ class Rig:
 
     def __init__(self, servers: Servers, folder: Path) -> None:
         self.servers, self.folder, self.processes, self.gaia = servers, folder, Processes(folder), servers.gaia
+        self.fixture = servers.fixture
         self.subsystem, self.worker_url = f"t{secrets.token_hex(4)}", servers.url
         self.fleet = Fleet(servers.url, servers.token)
         self.gaia("subsystem", "add", self.subsystem, "--pull")

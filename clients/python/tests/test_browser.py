@@ -78,7 +78,7 @@ def test_another_worker_exports_and_uploads_with_a_saved_sign_in(rig: Credential
     jobs = str(database.execute("select job::text from gaia.job").fetchall())
     assert session not in jobs + logs + rig.processes.log(rig.worker)
 
-    database.execute("update gaia.browser_sign_in set expires_at = now()")
+    rig.servers.fixture("expire('sign-in expiry')")
     assert rig.error(VISIT, url=rig.django, page=page)[0] == "browser.no-sign-in"
 
 

@@ -175,7 +175,7 @@ def test_the_script_works_over_http(tmp_path: Path) -> None:
         for key in "letter", "other":
             dead_letter(rig, key)
         rig.sql("select gaia.lock_try('door', 'a test', interval '1 hour')")
-        rig.sql("insert into gaia.root values ('old', 'a', '/srv/old', '{}', false, true) returning 1")
+        rig.fixture("add_root('old', '/srv/old')")
         (types := tmp_path / "types.json").write_text(rig.gaia("types", "--json"))
         action, failures = "", []
         for line in SCRIPT.strip().splitlines():

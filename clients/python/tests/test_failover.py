@@ -21,9 +21,11 @@ def own(tmp_path: Path) -> Iterator[Rig]:
 
 
 def lose_children(rig: Rig) -> None:
-    rig.servers.connection.execute(
-        """delete from gaia.dependency; delete from gaia.scheduled_job where key like '%/%';
-        delete from gaia.job where key like '%/%';
+    # One transaction, so that the fleet does not see half of the loss.
+    rig.fixture(
+        """lose_dependencies();
+        select fixture.lose_scheduled_rows(array(select key from gaia.scheduled_job where key like '%/%'));
+        select fixture.lose_jobs(array(select key from gaia.job where key like '%/%'));
         create or replace function gaia.wal_timeline() returns text language sql security definer as $$ select '00000002' $$"""
     )
 

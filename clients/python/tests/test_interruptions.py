@@ -333,7 +333,7 @@ def test_a_killed_command_finishes_when_it_runs_again(rig: Rig, cases: Callable[
             case.check()
             return
         # This saves the wait for the lease of a killed erasure, which the next test has.
-        rig.sql("update gaia.lock set expires_at = now() where name = 'gaia.dead-letters' returning 1")
+        rig.fixture("expire('lock lease', '{gaia.dead-letters}')")
         finish(killer, case)
     pytest.fail("the command has too many points")
 

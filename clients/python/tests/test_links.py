@@ -97,7 +97,7 @@ def as_call(rig: Rig, grants: tuple[str, ...], path: str) -> str:
 
 def by_schedule(rig: Rig, grants: tuple[str, ...], path: str) -> str:
     name = post(client(rig, "operate", *grants), path, cron={"every": "@yearly"})
-    rig.sql("update gaia.cron set next_at = date_trunc('year', now(), 'UTC') where name = %s returning 1", name)
+    rig.fixture("set_time('next tick', date_trunc('year', now(), 'UTC'), array[%s])", name)
     return str(until(lambda: rig.sql("select key from gaia.job where producer = %s", f"cron {name}"))[0][0])
 
 

@@ -305,18 +305,14 @@ class Cases:
                 "is_default": False,
                 "is_writable": True,
             }
-            self.rig.sql(
-                "insert into gaia.worker (name, host, process_id, version, subsystems, slots, lease_until) "
-                "values (%s, '', 1, '', '{}', 1, now() + '1 minute') returning id",
-                self.name + worker,
-            )
+            self.rig.fixture("add_worker(%s, '{}', lease => '1 minute')", self.name + worker)
             self.rig.sql("select gaia.report_roots(id, %s) from gaia.worker where name = %s", Jsonb([report]), self.name + worker)
         path, state = f"/v1/roots/{self.name}", f"select identity from gaia.root where name = '{self.name}'"
         return Case(("PUT", path, {"worker": f"{self.name}b"}), state, ("PUT", path, {"worker": f"{self.name}a"}))
 
     def removeRoot(self) -> Case:
         def record() -> None:
-            self.rig.sql("insert into gaia.root values (%s, 'a', '/', '{}', false, true) returning 1", self.name)
+            self.rig.fixture("add_root(%s, '/')", self.name)
 
         record()
         return Case(("DELETE", f"/v1/roots/{self.name}", None), f"select from gaia.root where name = '{self.name}'", record)

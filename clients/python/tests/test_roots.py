@@ -342,8 +342,8 @@ def test_no_write_stays_after_its_job_has_ended(fleet: Fleet, kind: str, request
     fleet.gaia("forget", "b")
     sweep_leaves(3, erased)
 
-    fleet.sql("update gaia.job set deadline_at = now() where key = %s returning 1", record(late)["key"])
-    fleet.sql("update gaia.job set crashes = 3, alone = true where key = %s returning 1", record(crashing)["key"])
+    fleet.fixture("expire('job deadline', array[%s])", record(late)["key"])
+    fleet.fixture("set_crashes(3, array[%s], runs_alone => true)", record(crashing)["key"])
     worker = fleet.start("stopped", roots, GAIA_WORKER_DRAIN_MS="0", **settings)
     fleet.gaia("resume", "network")
     sweep_leaves(1, late, crashing)
