@@ -25,6 +25,42 @@ struct TidyTests {
         }
     }
 
+    /// The paths of Tests/Support/direct-writes.txt, each with the number of writes that it can have.
+    private func allowedWrites() throws -> [String: Int] {
+        let text = try String(contentsOfFile: "\(packageRoot)/Tests/Support/direct-writes.txt", encoding: .utf8)
+        var allowed: [String: Int] = [:]
+        for line in text.components(separatedBy: "\n") where !line.isEmpty && !line.hasPrefix("#") {
+            let words: [String] = line.components(separatedBy: " ")
+            allowed[words[0]] = Int(words[words.count - 1])
+        }
+        return allowed
+    }
+
+    @Test("Tests write to the ledger's tables only through the fixtures, with the listed exceptions")
+    func fixtures() throws {
+        let pattern = #"(insert\s+into|update|delete\s+from|truncate)\s+(table\s+|only\s+)?(gaia|usability)\."#
+        let write = try NSRegularExpression(pattern: pattern, options: [.caseInsensitive])
+        let allowed = try allowedWrites()
+        var found: [String: Int] = [:]
+        for folder in ["Tests", "clients/python/tests", "docs/tools"] {
+            for name in try FileManager.default.subpathsOfDirectory(atPath: "\(packageRoot)/\(folder)")
+            where name.hasSuffix(".swift") || name.hasSuffix(".py") {
+                let path = "\(folder)/\(name)"
+                let text = try String(contentsOfFile: "\(packageRoot)/\(path)", encoding: .utf8)
+                let count = write.numberOfMatches(in: text, range: NSRange(text.startIndex..., in: text))
+                let entry: String = allowed.keys.first(where: { path.hasPrefix($0) }) ?? path
+                if count > 0 { found[entry, default: 0] += count }
+            }
+        }
+        for path in Set(found.keys).union(allowed.keys).sorted() {
+            let count: Int = found[path] ?? 0
+            let listed: Int = allowed[path] ?? 0
+            #expect(
+                count == listed,
+                "\(path) has \(count) writes, and direct-writes.txt lists \(listed). Use Tests/Support/fixtures.sql.")
+        }
+    }
+
     @Test("The short run has each test that docs/guarantees.md names")
     func guarantees() throws {
         func isLong(_ text: String) -> Bool { text.contains(".long,") || text.contains(".long)") }
