@@ -67,6 +67,7 @@ package struct Schema: Sendable {
             Text.timeline_functions_sql, Text.leases_functions_sql, Text.types_functions_sql,
             Text.outbox_functions_sql,
             Text.lookups_functions_sql, Text.jobs_functions_sql, Text.states_functions_sql,
+            Text.inserting_functions_sql,
             Text.cancelling_functions_sql, Text.rescue_functions_sql,
             Text.people_functions_sql,
             Text.roots_functions_sql,

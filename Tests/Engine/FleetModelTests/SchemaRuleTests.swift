@@ -39,6 +39,12 @@ struct SchemaRuleTests {
         }
     }
 
+    @Test("Only gaia.insert_jobs and the short claim of plain jobs insert a job")
+    func inserts() throws {
+        let paths = try statements().filter { $0.sql.contains("insert into gaia.job ") }.map(\.path)
+        #expect(paths.sorted() == ["\(Self.claims)states.queries.sql", "\(Self.states)inserting.functions.sql"])
+    }
+
     @Test("The list of states in SQL is that of JobState")
     func list() throws {
         let path = "\(packageRoot)/Sources/\(Self.states)states.functions.sql"

@@ -6,9 +6,8 @@
 -- Stores delivered jobs, and locks those that are stored already. Returns the jobs that are new or can start, and those that we refuse.
 -- We refuse a new job that would expire during its delay, or that has a priority or group in a subsystem whose mode is not 'fair'.
 with arrived as materialized (
-    select given.*, not_before, case
-        when priority = 0 and group_name is null and not_before is null
-            or exists (select from gaia.job_by_key(given.subsystem, given.key)) then null
+    select given.*, not_before, is_stored, case
+        when is_stored then null
         when not_before >= expires_at then 'expiry'
         when (priority <> 0 or group_name is not null) and not gaia.is_fair(subsystem) then 'mode' end as refusal
     from unnest(
@@ -19,22 +18,29 @@ with arrived as materialized (
     ) as given (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
         published_at, deadline_ms, run, priority, group_name, group_skips, debounce_ms, debounce_max_ms, delay_ms, expires_at)
     cross join lateral (select now() + gaia.from_ms(delay_ms) as not_before) delayed
-), stored as (
-    insert into gaia.job (
-        subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer,
-        deadline, repeatable, backoff, run, priority, group_name, group_skips, debounce, debounce_max, not_before, expires_at, queued_at)
-    select subsystem, key, type, case when not_before is null then 'queued' else 'scheduled' end, attempts_max, payload,
-        gaia.text_hash(payload), reply_to, correlation_id, subject, traceparent, producer, gaia.from_ms(deadline_ms), repeatable, backoff,
-        run, priority, group_name, group_skips, gaia.from_ms(debounce_ms), gaia.from_ms(debounce_max_ms), not_before, expires_at,
-        case when not_before is null then gaia.publish_time(published_at) end
-    from arrived
-    where refusal is null
-    order by subsystem, key
-    on conflict (subsystem, key) do update set message_seen_at = null
-    where job.type = excluded.type and job.payload_hash = excluded.payload_hash and gaia.is_takeable(job)
-    returning subsystem, key
+    cross join lateral (select exists (select from gaia.job_by_key(given.subsystem, given.key)) as is_stored offset 0) lookup
+), inserted as (
+    select subsystem, key from gaia.insert_jobs((
+        select array_agg(gaia.new_job(
+            subsystem, key, type, payload, state => case when not_before is null then 'queued' else 'scheduled' end,
+            not_before => not_before, queued_at => case when not_before is null then gaia.publish_time(published_at) end,
+            payload_hash => gaia.text_hash(payload), reply_to => reply_to, correlation_id => correlation_id, subject => subject,
+            traceparent => traceparent, producer => producer, run => run, attempts_max => attempts_max, repeatable => repeatable,
+            backoff => backoff, deadline => gaia.from_ms(deadline_ms), expires_at => expires_at, priority => priority,
+            group_name => group_name, group_skips => group_skips, debounce => gaia.from_ms(debounce_ms),
+            debounce_max => gaia.from_ms(debounce_max_ms)))
+        from arrived where refusal is null and not is_stored))
+), repeated as (
+    update gaia.job set message_seen_at = null
+    from (select subsystem, key, type, payload from arrived where is_stored order by subsystem, key) repeat
+    where job.subsystem = repeat.subsystem and job.key = repeat.key and job.type = repeat.type
+      and job.payload_hash = gaia.text_hash(repeat.payload) and gaia.is_takeable(job)
+    returning job.subsystem, job.key
 )
-select subsystem, key, null as refusal from stored
+-- The new jobs come first, because gaia.insert_jobs must run before we lock stored jobs.
+select subsystem, key, null as refusal from inserted
+union all
+select subsystem, key, null from repeated
 union all
 select subsystem, key, refusal from arrived where refusal is not null;
 

@@ -181,6 +181,7 @@ extension FleetStore {
     {
         let lostTokens = Dictionary(unanswered.map { ($0.identity, $0.token) }, uniquingKeysWith: max)
         let query = SQL.claim(
+            worker: owner.worker, epoch: owner.epoch,
             subsystems: requests.map { $0.job.type.subsystem }, keys: requests.map { $0.job.key },
             types: requests.map { $0.job.type.name }, payloads: requests.map { $0.payload },
             replyTos: requests.map { $0.job.replyTo }, correlationIDs: requests.map { $0.job.correlationID },
@@ -189,7 +190,7 @@ extension FleetStore {
             repeatable: requests.map { $0.isRepeatable }, backoffs: requests.map { $0.job.backoff?.description },
             publishedAts: requests.map { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) },
             deadlines: requests.map { $0.job.deadline }, runs: requests.map { $0.job.run },
-            lostTokens: requests.map { lostTokens[$0.job.identity] }, worker: owner.worker, epoch: owner.epoch)
+            lostTokens: requests.map { lostTokens[$0.job.identity] })
         return Self.answers(to: requests, in: try await lockingJobs(query)) { try Self.claimed($0, $1.job) }
     }
 

@@ -139,16 +139,14 @@ begin
         the_producer := gaia.require_job_grants(type, payload, key, group_name, run, reply_to);
     end if;
     loop
-        insert into gaia.job (
-            subsystem, key, type, state, attempts_max, payload, payload_hash, reply_to, correlation_id, subject, producer,
-            not_before, deadline, backoff, priority, group_name, group_skips, debounce, debounce_max, run, expires_at, traceparent,
-            sender)
-        values (
-            the_subsystem, key, type, 'scheduled', max_attempts, payload::text, null, reply_to, correlation_id, subject,
-            the_producer, now() + delay, deadline, backoff, priority, group_name, group_failure is not distinct from 'skip', debounce,
-            debounce_max, run, expires_at, traceparent, case when is_application then 'sql ' || gaia.caller() end)
-        on conflict on constraint job_pkey do nothing
-        returning true, finished_at is not null into made, has_ended;
+        select true, stored.finished_at is not null into made, has_ended
+        from gaia.insert_jobs(array[gaia.new_job(
+            the_subsystem, key, type, payload::text, state => 'scheduled', not_before => now() + delay,
+            reply_to => reply_to, correlation_id => correlation_id, subject => subject, traceparent => traceparent,
+            producer => the_producer, sender => case when is_application then 'sql ' || gaia.caller() end, run => run,
+            attempts_max => max_attempts, backoff => backoff, deadline => deadline, expires_at => expires_at,
+            priority => priority, group_name => group_name, group_skips => group_failure is not distinct from 'skip',
+            debounce => debounce, debounce_max => debounce_max)]) stored;
         exit when made;
         continue when gaia.free_keys(array[the_subsystem], array[key]) > 0;
         select * into existing from gaia.job where job.subsystem = the_subsystem and job.key = key;

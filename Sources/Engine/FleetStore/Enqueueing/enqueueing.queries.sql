@@ -18,17 +18,14 @@ with wanted as (
         backoff, priority, group_name, group_skips, debounce_ms, debounce_max_ms, run, expires_at, expires_in_delay, number)
     where (priority = 0 and group_name is null or gaia.is_fair(subsystem)) and not expires_in_delay
 ), made as (
-    insert into gaia.job (
-        subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, backoff, priority,
-        group_name, group_skips, run, expires_at, state, payload_hash, not_before,
-        deadline, debounce, debounce_max)
-    select subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, backoff, priority,
-        group_name, group_skips, run, expires_at, 'scheduled', gaia.text_hash(payload), now() + gaia.from_ms(delay_ms),
-        gaia.from_ms(deadline_ms), gaia.from_ms(debounce_ms), gaia.from_ms(debounce_max_ms)
-    from wanted
-    order by subsystem, key
-    on conflict (subsystem, key) do nothing
-    returning subsystem, key, not_before
+    select subsystem, key, not_before from gaia.insert_jobs(array(
+        select gaia.new_job(
+            subsystem, key, type, payload, state => 'scheduled', not_before => now() + gaia.from_ms(delay_ms),
+            payload_hash => gaia.text_hash(payload), reply_to => reply_to, correlation_id => correlation_id, subject => subject,
+            traceparent => traceparent, producer => producer, run => run, attempts_max => attempts_max, backoff => backoff,
+            deadline => gaia.from_ms(deadline_ms), expires_at => expires_at, priority => priority, group_name => group_name,
+            group_skips => group_skips, debounce => gaia.from_ms(debounce_ms), debounce_max => gaia.from_ms(debounce_max_ms))
+        from wanted))
 ), listed as (
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)
     -- We set the due times a microsecond apart, so that the leader publishes jobs with the same delay in the given order.

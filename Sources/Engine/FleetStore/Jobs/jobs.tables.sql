@@ -167,6 +167,16 @@ create index job_run_recent on gaia.job (created_at, run) where run <> '';
 create index job_expiring on gaia.job (expires_at) where expires_at is not null;
 create index job_people on gaia.job using gin (people) where people is not null;
 
+-- A job that is about to be stored: see inserting.functions.sql. Each field becomes the column of gaia.job that has the same name.
+create type gaia.new_job as (
+    subsystem text, key text, type text, payload text, payload_hash bytea,
+    reply_to text, correlation_id text, subject text, traceparent text, producer text, sender text, run text,
+    attempts_max integer, repeatable boolean, backoff text, deadline interval, expires_at timestamptz,
+    priority integer, group_name text, group_skips boolean, debounce interval, debounce_max interval,
+    state text, not_before timestamptz, queued_at timestamptz,
+    token bigint, worker bigint, epoch integer, release text, errors jsonb
+);
+
 -- Jobs that the leading dispatcher publishes when they are due. Rows are small and short-lived.
 create table gaia.scheduled_job (
     subsystem text not null,

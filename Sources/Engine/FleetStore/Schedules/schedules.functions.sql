@@ -105,15 +105,13 @@ declare
 begin
     perform gaia.free_keys(array[the_subsystem], array[the_key]);
     -- The schedule may have been inserted by hand. So we leave `payload_hash` null, which makes the dispatcher validate the job.
-    insert into gaia.job (
-        subsystem, key, type, state, attempts_max, payload, reply_to, correlation_id, subject, producer, not_before, deadline,
-        backoff, priority, group_name, group_skips, debounce, debounce_max, run, expires_at, sender)
-    values (
-        the_subsystem, the_key, schedule.type, 'scheduled', schedule.attempts_max, schedule.payload, schedule.reply_to,
-        schedule.correlation_id, schedule.subject, the_producer, now(), schedule.deadline, schedule.backoff, schedule.priority,
-        schedule.group_name, schedule.group_skips, schedule.debounce, schedule.debounce_max, the_key, the_tick + schedule.expires_in,
-        schedule.sender)
-    on conflict (subsystem, key) do nothing;
+    perform from gaia.insert_jobs(array[gaia.new_job(
+        the_subsystem, the_key, schedule.type, schedule.payload, state => 'scheduled', not_before => now(),
+        reply_to => schedule.reply_to, correlation_id => schedule.correlation_id, subject => schedule.subject,
+        producer => the_producer, sender => schedule.sender, run => the_key,
+        attempts_max => schedule.attempts_max, backoff => schedule.backoff, deadline => schedule.deadline,
+        expires_at => the_tick + schedule.expires_in, priority => schedule.priority, group_name => schedule.group_name,
+        group_skips => schedule.group_skips, debounce => schedule.debounce, debounce_max => schedule.debounce_max)]);
     if found then
         insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'scheduled')
         on conflict do nothing;

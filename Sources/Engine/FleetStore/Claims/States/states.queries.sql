@@ -36,9 +36,11 @@ returning subsystem, key, token, finished_at, gaia.result_error(errors)::text as
 -- a second statement, because this one cannot see changes that were committed after it began.
 -- If the answer to a claim was lost, the worker claims the job again, and names the first claim in @lost_tokens. No other job that runs in
 -- this epoch is claimed again. Otherwise a delayed copy of this statement could take a job away from an attempt that has started since.
-with arrived as (
-    select given.*, exists (select from gaia.cancellation_by_key(given.subsystem, given.key))
-        or gaia.run_cancel_reason(given.run, false) is not null as is_cancelled
+with claimer as materialized (
+    select release, greatest(1, (select token from gaia.current_floor)) as lowest_token
+    from gaia.worker where id = @worker and epoch = @epoch and state <> 'gone'
+), arrived as materialized (
+    select given.*, claimer.*, earlier.token as earlier_token, earlier.created_at as earlier_created_at
     from unnest(
         @subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @reply_tos::text[], @correlation_ids::text[],
         @subjects::text[], @traceparents::text[], @producers::text[], @attempts_max::int4[], @repeatable::bool[], @backoffs::text[],
@@ -46,49 +48,45 @@ with arrived as (
     ) as given (
         subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
         published_at, deadline_ms, run, lost_token)
-), taken as (
-    insert into gaia.job (
-        subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff, run,
-        payload_hash, token, worker, epoch, release,
-        queued_at, claimed_at, started_at, aged_from, deadline, deadline_at, expires_at,
-        state, attempt, finished_at, errors)
-    select subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff, run,
-        gaia.text_hash(payload), greatest(1, (select token from gaia.current_floor)), @worker, @epoch,
-        (select release from gaia.worker where id = @worker),
-        gaia.publish_time(published_at), now(), now(), now(), gaia.from_ms(deadline_ms), deadline_at, deadline_at,
-        case when is_cancelled then 'cancelled' else 'running' end,
-        case when is_cancelled then 0 else 1 end,
-        case when is_cancelled then now() end,
-        case when is_cancelled then jsonb_build_array(gaia.error_of(subsystem, key, 'cancelled', 0, null, run)) else '[]' end
-    from arrived, lateral (select case when not is_cancelled then now() + gaia.from_ms(deadline_ms) end as deadline_at) timing
-    where exists (select from gaia.worker where id = @worker and epoch = @epoch and state <> 'gone')
-      -- Skip paused jobs, since the worker may not know of the pause yet. A batch that repeats lost claims ignores all pauses.
-      and (not (select exists (select from gaia.pause)) or exists (select from arrived where lost_token is not null)
-        or not exists (select from gaia.pause where scope in ('*', arrived.subsystem, arrived.type)))
-    order by subsystem, key
-    on conflict (subsystem, key) do update
+    cross join claimer
+    left join gaia.job_by_key(given.subsystem, given.key) earlier on true
+    -- Skip paused jobs, since the worker may not know of the pause yet. A batch that repeats lost claims ignores all pauses.
+    where not (select exists (select from gaia.pause)) or cardinality(array_remove(@lost_tokens, null)) > 0
+        or not exists (select from gaia.pause where scope in ('*', given.subsystem, given.type))
+), inserted as (
+    select * from gaia.insert_jobs((
+        select array_agg(gaia.new_job(
+            subsystem, key, type, payload, state => case when is_cancelled then 'cancelled' else 'running' end,
+            payload_hash => gaia.text_hash(payload), reply_to => reply_to, correlation_id => correlation_id, subject => subject,
+            traceparent => traceparent, producer => producer, run => run, attempts_max => attempts_max, repeatable => repeatable,
+            backoff => backoff, deadline => gaia.from_ms(deadline_ms), queued_at => gaia.publish_time(published_at),
+            token => lowest_token, worker => @worker, epoch => @epoch, release => release,
+            errors => case
+                when is_cancelled then jsonb_build_array(gaia.error_of(subsystem, key, 'cancelled', 0, null, run)) else '[]' end))
+        from arrived, lateral (
+            select exists (select from gaia.cancellation_by_key(arrived.subsystem, arrived.key))
+                or gaia.run_cancel_reason(run, false) is not null as is_cancelled offset 0) checked
+        where earlier_token is null))
+), stored as (
+    update gaia.job
     set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
         finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at) = (
-            select * from gaia.claim_of(job, @worker, @epoch, excluded.token, excluded.attempts_max, excluded.repeatable)),
-        release = excluded.release, alone = false, waits_for = null
-    where job.type = excluded.type and job.payload_hash = excluded.payload_hash
-      and (job.state = 'running' and job.worker = @worker and job.epoch = @epoch
-          and (job.subsystem, job.key, job.token) in (select subsystem, key, lost_token from arrived)
-        or gaia.is_takeable(job)
-          -- Skip a job that has changed since this statement began. `job` is its newest version, but we would compare it with old
-          -- versions of the workers and cancellations. The next claim gets the job.
-          and (job.token, job.created_at) = (
-              select token, created_at from gaia.job earlier where earlier.subsystem = job.subsystem and earlier.key = job.key))
+            select * from gaia.claim_of(job, @worker, @epoch, lowest_token, known.attempts_max, known.repeatable)),
+        release = known.release, alone = false, waits_for = null
+    from (select * from arrived where earlier_token is not null order by subsystem, key) known
+    where job.subsystem = known.subsystem and job.key = known.key
+      and job.type = known.type and job.payload_hash = gaia.text_hash(known.payload)
+      and (job.state = 'running' and job.worker = @worker and job.epoch = @epoch and job.token = known.lost_token
+        -- Skip a job that has changed since this statement began. `job` is its newest version, but we would compare it with old
+        -- versions of the workers and cancellations. The next claim gets the job.
+        or gaia.is_takeable(job) and (job.token, job.created_at) = (earlier_token, earlier_created_at))
       and gaia.backlog_allows(job.subsystem, job.key, job.group_name, @worker, @epoch)
-    returning subsystem, key, attempt, attempts_max, token, state, crashes, finished_at, reply_to, correlation_id, run,
+    returning job.subsystem, job.key, attempt, job.attempts_max, token, state, crashes, finished_at,
+        job.reply_to, job.correlation_id, job.run,
         gaia.to_ms(deadline_at - now()) as deadline_ms, gaia.to_ms(now() - aged_from) as age_ms,
         case when state <> 'running' then gaia.result_error(errors)::text end as error,
         steps > 0 as has_steps, revisions::text as revisions, case when is_undoing then gaia.undo_reason(job) end as undo_reason,
-        gaia.first_wait(created_at, queued_at, started_at, claimed_at) as wait_us,
-        -- xmax is 0 on a row that was inserted, and set on one that was updated.
-        xmax = 0 as is_new
-), stored as materialized (
-    select subsystem, key, reply_to, correlation_id from taken where not is_new
+        gaia.first_wait(created_at, queued_at, started_at, claimed_at) as wait_us
 ), noted as (
     -- The delivery that claimed a stored job can name a different reply queue than the job does. We store both queues as waiters, so that
     -- both get the result, whichever delivery or attempt finishes the job.
@@ -101,9 +99,15 @@ with arrived as (
     order by subsystem, key, reply.reply_to, reply.correlation_id
     on conflict do nothing
 )
+-- The new jobs come first, because gaia.insert_jobs must run before we lock stored jobs.
+select subsystem, key, attempt, attempts_max, token, gaia.to_ms(deadline_at - now()) as deadline_ms, state, 0::int8 as age_ms,
+    0::int2 as crashes, finished_at, case when state <> 'running' then gaia.result_error(errors)::text end as error, false as has_steps,
+    run, gaia.first_wait(now(), queued_at, now(), now()) as wait_us, null as revisions, null as undo_reason
+from inserted
+union all
 select subsystem, key, attempt, attempts_max, token, deadline_ms, state, age_ms, crashes, finished_at, error, has_steps, run, wait_us,
     revisions, undo_reason
-from taken;
+from stored;
 
 -- name: succeed :many
 -- returns: CompletedJob
