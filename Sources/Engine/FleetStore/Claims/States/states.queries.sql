@@ -30,7 +30,7 @@ returning subsystem, key, token, finished_at, gaia.result_error(errors)::text as
 
 -- name: claim :many
 -- null: @reply_tos[], @correlation_ids[], @subjects[], @traceparents[], @producers[], @backoffs[], @published_ats[], @deadlines_ms[]
--- null: @runs[], @lost_tokens[], deadline_ms, error, wait_us, revisions, undo_reason
+-- null: @runs[], @lost_tokens[], deadline_ms, finished_at, error, run, wait_us, revisions, undo_reason
 -- Claims each job that is new, or that can start and need not wait in the backlog. A job that must not run, such as a cancelled one, is
 -- ended and returned with its final state. A job that we cannot claim is not returned, and the worker asks `SQL.classify` why. That needs
 -- a second statement, because this one cannot see changes that were committed after it began.
