@@ -170,7 +170,7 @@ struct TypesCheckTests {
             "add a new version", "consumers first: hello.greet.v1: output.to was required, and was removed")
         try await check([service, producer, "--json"], status: 0, #""verdict" : "workers first""#)
         let unchecked = try await Features.standard.definitions().filter {
-            if case .any = $0.outputSchema { true } else { false }
+            $0.outputSchema == .any(description: $0.outputSchema.keywords["description"]?.string)
         }.map(\.type.name).sorted()
         #expect(unchecked.contains("gaia.noop.v1"))
         for definition in try await Features.standard.definitions()

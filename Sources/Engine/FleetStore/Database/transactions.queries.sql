@@ -9,7 +9,7 @@ select set_config('lock_timeout', '10ms', true);
 select set_config('lock_timeout', '1s', true);
 
 -- name: commitLazily :count
--- Commits without waiting for the disk. We use it for changes to the backlog, which gaia.sweep_backlog repairs if a crash loses them.
+-- Commits without waiting for the disk. Use it only if a crash can lose the changes without harm, or if a sweep repairs them.
 select set_config('synchronous_commit', 'off', true);
 
 -- name: now :one

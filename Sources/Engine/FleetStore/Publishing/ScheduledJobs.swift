@@ -69,7 +69,8 @@ extension FleetStore {
         var deliveries: [DueDelivery] = []
         var unreadable: [UnreadableDelivery] = []
         let query = SQL.due(isBacklogOnly: isBacklogOnly, limit: limit, payloadBytesMax: Int64(payloadBytesMax))
-        for row in try await pool.execute(query) {
+        // The statement writes nothing but its locks, so its commit need not wait for the disk.
+        for row in try await pool.execute(query.committedLazily) {
             do {
                 deliveries.append(try Self.delivery(row, payloadBytesMax))
             } catch {

@@ -72,8 +72,6 @@ with modes as materialized (
       -- Skip a row that has changed since this statement began. The lock would give us its new version, but we would still read the old
       -- version of its job. The leader's next round gets the row.
       and due_at = (select due_at from gaia.scheduled_job where subsystem = scheduled.subsystem and key = scheduled.key)
-      -- This statement writes nothing but its locks, so its commit need not wait for the disk.
-      and (select set_config('synchronous_commit', 'off', true)) is not null
     order by due_at
     limit @limit
     for update of scheduled skip locked
