@@ -119,7 +119,8 @@ struct DeploymentFilesTests {
             "usability.take_snapshots", "usability.learner_state", "limits.file_bytes",
         ]
         for search in searches {
-            let found = try await Self.verdict("/bin/grep", ["-rIohP"] + search + places.map { "\(packageRoot)/\($0)" })
+            let found = try await Self.verdict(
+                "/bin/grep", ["-rIohP", "--exclude-dir=Generated"] + search + places.map { "\(packageRoot)/\($0)" })
             try #require(found.isGood, "\(found.words)")
             let names = Set(found.words.split(separator: "\n").map(String.init))
             #expect(names.subtracting(keys).subtracting(others) == [])

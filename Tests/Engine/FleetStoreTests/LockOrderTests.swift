@@ -69,6 +69,25 @@ struct LockOrderTests {
         }
     }
 
+    @Test("A batch that waits for a stored job has not inserted a new job that comes later", arguments: [true, false])
+    func mixedBatch(isClaim: Bool) async throws {
+        try await Ledger.with { ledger in
+            let owner = try await ledger.worker()
+            try await ledger.pool.script("select gaia.enqueue('test.do.v1', '{}', 'a')")
+            let batch = [Ledger.request("z", payload: "{}"), Ledger.request("a", payload: "{}")]
+            try await ledger.pool.overlap("select from gaia.job where key = 'a' for update") {
+                if isClaim {
+                    _ = try await ledger.store.claim(batch, by: owner, replacing: [])
+                } else {
+                    _ = try await ledger.store.store(batch, by: owner)
+                }
+            } meanwhile: {
+                try await ledger.pool.script(
+                    "set local lock_timeout = '1ms'; select gaia.enqueue('test.do.v1', '{}', 'z')")
+            }
+        }
+    }
+
     /// `m` has failed, and `a`, `b` and `z` were cancelled because of it. `b` belongs to no run.
     private static let failedRun = """
         select gaia.enqueue('test.do.v1', '{}', 'm', run => 'r');

@@ -6,8 +6,9 @@
 -- Stores delivered jobs, and locks those that are stored already. Returns the jobs that are new or can start, and those that we refuse.
 -- We refuse a new job that would expire during its delay, or that has a priority or group in a subsystem whose mode is not 'fair'.
 with arrived as materialized (
-    select given.*, not_before, is_stored, case
-        when is_stored then null
+    select given.*, not_before, case
+        when priority = 0 and group_name is null and not_before is null
+            or exists (select from gaia.job_by_key(given.subsystem, given.key)) then null
         when not_before >= expires_at then 'expiry'
         when (priority <> 0 or group_name is not null) and not gaia.is_fair(subsystem) then 'mode' end as refusal
     from unnest(
@@ -18,7 +19,6 @@ with arrived as materialized (
     ) as given (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
         published_at, deadline_ms, run, priority, group_name, group_skips, debounce_ms, debounce_max_ms, delay_ms, expires_at)
     cross join lateral (select now() + gaia.from_ms(delay_ms) as not_before) delayed
-    cross join lateral (select exists (select from gaia.job_by_key(given.subsystem, given.key)) as is_stored offset 0) lookup
 ), inserted as (
     select subsystem, key from gaia.insert_jobs((
         select array_agg(gaia.new_job(
@@ -29,15 +29,15 @@ with arrived as materialized (
             backoff => backoff, deadline => gaia.from_ms(deadline_ms), expires_at => expires_at, priority => priority,
             group_name => group_name, group_skips => group_skips, debounce => gaia.from_ms(debounce_ms),
             debounce_max => gaia.from_ms(debounce_max_ms)))
-        from arrived where refusal is null and not is_stored))
+        from arrived where refusal is null
+    ), locks_stored => true)
 ), repeated as (
     update gaia.job set message_seen_at = null
-    from (select subsystem, key, type, payload from arrived where is_stored order by subsystem, key) repeat
+    from (select * from arrived where refusal is null and (subsystem, key) not in (select subsystem, key from inserted)) repeat
     where job.subsystem = repeat.subsystem and job.key = repeat.key and job.type = repeat.type
       and job.payload_hash = gaia.text_hash(repeat.payload) and gaia.is_takeable(job)
     returning job.subsystem, job.key
 )
--- The new jobs come first, because gaia.insert_jobs must run before we lock stored jobs.
 select subsystem, key, null as refusal from inserted
 union all
 select subsystem, key, null from repeated

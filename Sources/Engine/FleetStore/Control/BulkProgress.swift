@@ -93,7 +93,7 @@ struct BulkProgress: Sendable {
             // luck, so we wait for the job's next attempt, unless the action continues after failures anyway.
             return passed == 0 || continues ? .failed : .busy
         case .queued:
-            // A failed job that we retry only in a later wave may be what blocks the group. So this wave must not wait for the group.
+            // A job that we retry only in a later wave may be what blocks the group. So this wave must not wait for the group.
             return job.isGroupBlocked ? .unknown : .busy
         case .scheduled:
             // A job can wait for days in a step or for other jobs, and must not hold up the next wave.

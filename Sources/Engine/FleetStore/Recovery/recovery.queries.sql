@@ -114,7 +114,7 @@ update gaia.job set message_seen_at = now() + gaia.from_ms(@absence_ms::int8)
 from unnest(@subsystems::text[], @keys::text[]) as given (subsystem, key), lateral (
     select from gaia.job stored
     where subsystem = given.subsystem and key = given.key and finished_at is null
-      and (@absence_ms > 0 or message_seen_at < (select passed_until from gaia.queue where subsystem = stored.subsystem))
+      and (@absence_ms::int8 > 0 or message_seen_at < (select passed_until from gaia.queue where subsystem = stored.subsystem))
     for no key update skip locked) locked
 where job.subsystem = given.subsystem and job.key = given.key;
 

@@ -155,7 +155,8 @@ extension RunJob {
     fileprivate init(_ row: SQL.RunJobsRow) {
         self.init(
             identity: JobIdentity(subsystem: row.subsystem, key: row.key), type: row.type, state: row.state,
-            isCleanup: row.isCleanup, steps: row.steps, errors: row.errors, created: row.created, started: row.started, finished: row.finished,
+            isCleanup: row.isCleanup, steps: row.steps, errors: row.errors, created: row.created, started: row.started,
+            finished: row.finished,
             errorCode: row.errorCode, errorMessage: row.errorMessage,
             parent: row.parent.flatMap { JobIdentity($0) }, isCalled: row.isCalled)
     }

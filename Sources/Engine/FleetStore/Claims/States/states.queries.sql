@@ -66,21 +66,22 @@ with claimer as materialized (
         from arrived, lateral (
             select exists (select from gaia.cancellation_by_key(arrived.subsystem, arrived.key))
                 or gaia.run_cancel_reason(run, false) is not null as is_cancelled offset 0) checked
-        where earlier_token is null))
+    ), locks_stored => true)
 ), stored as (
     update gaia.job
     set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
         finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at) = (
             select * from gaia.claim_of(job, @worker, @epoch, lowest_token, known.attempts_max, known.repeatable)),
         release = known.release, alone = false, waits_for = null
-    from (select * from arrived where earlier_token is not null order by subsystem, key) known
+    -- gaia.insert_jobs has locked these jobs. So gaia.backlog_allows sees what the last holder of the lock has done.
+    from (select * from arrived where (subsystem, key) not in (select subsystem, key from inserted)) known
     where job.subsystem = known.subsystem and job.key = known.key
       and job.type = known.type and job.payload_hash = gaia.text_hash(known.payload)
       and (job.state = 'running' and job.worker = @worker and job.epoch = @epoch and job.token = known.lost_token
         -- Skip a job that has changed since this statement began. `job` is its newest version, but we would compare it with old
         -- versions of the workers and cancellations. The next claim gets the job.
         or gaia.is_takeable(job) and (job.token, job.created_at) = (earlier_token, earlier_created_at))
-      and gaia.backlog_allows(job.subsystem, job.key, job.group_name, @worker, @epoch)
+      and gaia.backlog_allows(known.subsystem, known.key, job.group_name, @worker, @epoch)
     returning job.subsystem, job.key, attempt, job.attempts_max, token, state, crashes, finished_at,
         job.reply_to, job.correlation_id, job.run,
         gaia.to_ms(deadline_at - now()) as deadline_ms, gaia.to_ms(now() - aged_from) as age_ms,
@@ -99,7 +100,6 @@ with claimer as materialized (
     order by subsystem, key, reply.reply_to, reply.correlation_id
     on conflict do nothing
 )
--- The new jobs come first, because gaia.insert_jobs must run before we lock stored jobs.
 select subsystem, key, attempt, attempts_max, token, gaia.to_ms(deadline_at - now()) as deadline_ms, state, 0::int8 as age_ms,
     0::int2 as crashes, finished_at, case when state <> 'running' then gaia.result_error(errors)::text end as error, false as has_steps,
     run, gaia.first_wait(now(), queued_at, now(), now()) as wait_us, null as revisions, null as undo_reason

@@ -28,11 +28,11 @@ language sql immutable as $$
         token, worker, epoch, release, errors)::gaia.new_job
 $$;
 
--- Stores the jobs whose keys are free, and returns them as stored: a job for an erased person has ended already. It locks no stored job.
--- If you also change stored jobs, call this first. An insert waits for a transaction that has changed the row with its key, and that
--- transaction must not wait for an insert in turn: see "The order of locks" in docs/architecture.md.
+-- Stores the jobs whose keys are free, and returns them as stored: a job for an erased person has ended already.
+-- With `locks_stored`, we also lock the jobs that are stored already, so that the caller can change them. We take new and stored jobs in
+-- one pass, in the order of their keys. In two passes, we could deadlock with a transaction that uses the same order.
 -- Applications' connections would plan the insert again for each call, because a plan for an array of one job looks cheaper.
-create or replace function gaia.insert_jobs(jobs gaia.new_job[])
+create or replace function gaia.insert_jobs(jobs gaia.new_job[], locks_stored boolean default false)
 returns table (
     subsystem text, key text, state text, attempt integer, attempts_max integer, token bigint, run text, not_before timestamptz,
     queued_at timestamptz, deadline_at timestamptz, finished_at timestamptz, errors jsonb)
@@ -49,11 +49,13 @@ begin
         attempts_max, repeatable, backoff, deadline, priority, group_name, group_skips, debounce, debounce_max,
         state, not_before, queued_at, token, worker, epoch, release, errors,
         (state = 'running')::integer, claimed_at, claimed_at, claimed_at, deadline_at, coalesce(deadline_at, expires_at), finished_at
-    from unnest(jobs), lateral (
+    from (select * from unnest(jobs) order by subsystem, key offset 0) given, lateral (
         select case when worker is not null then now() end as claimed_at,
             case state when 'running' then now() + deadline end as deadline_at,
             case state when 'cancelled' then now() end as finished_at) timing
-    order by subsystem, key
+    -- `offset 0` makes PostgreSQL sort first, and then lock or insert one job at a time.
+    where not (locks_stored and exists (
+        select from gaia.job stored where stored.subsystem = given.subsystem and stored.key = given.key for no key update))
     on conflict do nothing
     returning subsystem, key, state::text, attempt, attempts_max, token, run, not_before, queued_at, deadline_at, finished_at, errors;
 end $$;
