@@ -206,7 +206,10 @@ struct PrometheusTests {
         let asked = try Self.asked()
         #expect(asked.names.count > 20)
         try await TestFleet.use(workers: 0) { fleet in
-            try await ProgramGroup.use(environment: fleet.place.environment) { programs in
+            // The leader reads the queues' policies from the management API.
+            let environment = fleet.place.environment.merging(["GAIA_MANAGEMENT_URL": fleet.place.stack.managementURL])
+            { $1 }
+            try await ProgramGroup.use(environment: environment) { programs in
                 var children: [ChildProcess] = []
                 for command in ["dispatcher", "worker"] {
                     children.append(try await programs.serve(command, command, settings))
