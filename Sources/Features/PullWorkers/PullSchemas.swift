@@ -47,7 +47,7 @@ extension JSONSchema {
     static let logOffset = JSONSchema.integer(
         "Only with `log`: how many lines this claim has logged before these. With it, a repeated request stores no line twice.",
         in: 0...1_000_000_000)
-    static let enqueuedOn = JSONSchema.string(
+    static let enqueuedOn = JSONSchema.line(
         "From the last answer to `enqueue` in this attempt. With it, a failover cannot lose the attempt's children unnoticed.",
         length: 1...100)
     static let note = JSONSchema.string(
