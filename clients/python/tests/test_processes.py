@@ -441,7 +441,7 @@ def test_a_supervisor_that_gets_no_more_threads_goes_on(rig: Rig) -> None:
         import os, threading, gaia_fleet.command
         supervisor, real, calls = os.getpid(), threading.Thread.start, iter(range(1, 1000))
         def start(thread):
-            if os.getpid() == supervisor and ((call := next(calls)) == 4 or call > 7):
+            if os.getpid() == supervisor and ((call := next(calls)) == 4 or call > 8):
                 raise RuntimeError("can't start new thread")
             real(thread)
         threading.Thread.start = start

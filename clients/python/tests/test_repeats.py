@@ -274,7 +274,8 @@ class Cases:
         def refuse() -> None:
             self.rig.sql(
                 "insert into gaia.unpublished values ('none', 'k', %s, 'k', now(), 12, null, true) "
-                "on conflict (key, subsystem, reply_to, correlation_id) do update set due_at = 'infinity' returning 1",
+                "on conflict (key, subsystem, reply_to, correlation_id) "
+                "do update set due_at = null, is_given_up = true returning 1",
                 self.name,
             )
 
