@@ -251,7 +251,7 @@ language sql as $$ update gaia.job set is_cleanup = true where fixture.selects(k
 create or replace function fixture.set_crashes(new_crashes int, keys text[] default null, runs_alone boolean default false) returns void
 language sql as $$ update gaia.job set crashes = new_crashes, alone = alone or runs_alone where fixture.selects(keys, key) $$;
 
--- As if the jobs had recorded so many steps, or so many bytes in them. Null leaves a counter as it is.
+-- Sets how many steps the jobs have recorded, and the size of their outputs. Null leaves a counter as it is.
 create or replace function fixture.set_step_usage(new_steps int default null, new_bytes bigint default null, keys text[] default null)
 returns void
 language sql as $$

@@ -1,4 +1,4 @@
-/// The ways in which a text can appear in a JSON document. A search in payloads looks for each of them.
+/// JSON encoders can write the same text in several ways. A search in payloads looks for each of them.
 enum JSONSpellings {
     /// Encoders differ in what they escape: Python writes ü as `\u00fc`, and PHP writes / as `\/`. The text can also be a piece of
     /// the document itself, as pages show it with a space after each name.

@@ -15,7 +15,7 @@ struct SearchPlan {
 
     let filter: JobFilter
 
-    /// The lookups that can narrow this search, in the order in which we try them.
+    /// The lookups that can narrow this search. We try them in this order.
     var lookups: [JobLookup] {
         var lookups: [JobLookup] = []
         if filter.jobs != nil { lookups.append(.selected) }

@@ -119,8 +119,8 @@ exception when data_exception or program_limit_exceeded then
     return gaia.text_hash(payload);
 end $$;
 
--- Whether the payload `given` matches that of a stored job, of which retention has kept only the `hash`. For an erased job, we ignore the
--- entries of erased people.
+-- Retention has removed a job's payload, and kept only its `hash`. Returns whether the payload `given` matches it. For an erased job, we
+-- ignore the entries of erased people.
 create or replace function gaia.repeats_removed(the_type text, is_erased boolean, hash bytea, given text) returns boolean
 language plpgsql as $$
 begin

@@ -79,7 +79,7 @@ package struct Publication: Sendable {
 }
 
 extension [Publication] {
-    /// All messages, in the order in which they are published.
+    /// All messages. They are published in this order.
     package var messages: [AMQPMessage] {
         var messages: [AMQPMessage] = []
         messages.reserveCapacity(count)
