@@ -44,9 +44,9 @@ package struct InMemorySteps: Sendable {
 
     private var ordered: [Step] { steps.values.sorted { $0.number < $1.number } }
 
-    var recorded: [RecordedStep] {
+    var recorded: [StepReport] {
         ordered.map { step in
-            let (state, output): (RecordedStep.State, String?) =
+            let (state, output): (StepReport.State, String?) =
                 switch step.answer {
                 case .succeeded(let output): (.succeeded, output)
                 case .started: (.started, nil)
@@ -54,7 +54,7 @@ package struct InMemorySteps: Sendable {
                 case .timedOut: (.timedOut, nil)
                 default: (.waiting, nil)
                 }
-            return RecordedStep(
+            return StepReport(
                 name: step.name, state: state, output: output.map(RawJSON.init(unchecked:)),
                 runs: runs[ExactText(step.name), default: 0], child: step.child)
         }

@@ -261,7 +261,7 @@ public struct JobRun<Parameters: JobParameters>: Sendable {
     /// The jobs that the handler enqueued with `context.enqueue` in all attempts, each key once. The runner does not run them.
     public let enqueued: [EnqueuedJob]
     /// Its steps and waits, in the order in which they were first written.
-    public let steps: [RecordedStep]
+    public let steps: [StepReport]
     /// The time that the runner has skipped: sleeps, waits for signals and children, and pauses between attempts.
     public let skippedTime: Duration
     let result: JobResult

@@ -60,7 +60,7 @@ public struct ScriptEntry: Sendable {
 }
 
 /// A step, sleep, signal or call of a job in a ``JobRunner``.
-public struct RecordedStep: Sendable, Equatable {
+public struct StepReport: Sendable, Equatable {
     /// How far a step has got.
     public enum State: Sendable {
         /// It must not be repeated, and has begun without a result.

@@ -19,6 +19,13 @@ package struct JSONWriter: Sendable {
         return json
     }
 
+    /// A string as JSON text.
+    static func string(_ value: String) -> String {
+        var json = JSONWriter(reserving: value.utf8.count + 2)
+        json.string(value)
+        return json.text
+    }
+
     package var text: String { String(decoding: bytes, as: UTF8.self) }
 
     package mutating func beginObject() {

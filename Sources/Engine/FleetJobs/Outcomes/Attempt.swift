@@ -52,7 +52,7 @@ extension Outcome {
                 JobFailure(
                     .transient, code: "timeout",
                     message: "the attempt took longer than \(timeout) and was cancelled (\(failure.code))"))
-        case (.failed, .deadline), (.suspended, .deadline):
+        case (.failed, .deadline), (.stepFailed, .deadline), (.suspended, .deadline):
             .failed(JobFailure(.permanent, code: "deadline", message: "the job did not finish before its deadline"))
         default: self
         }

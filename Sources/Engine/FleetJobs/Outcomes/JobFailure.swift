@@ -60,7 +60,7 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
     /// The same failure, as the error of this step. A name that no step can have is repaired like a code.
     package func from(step: String?) -> JobFailure {
         var failure = self
-        failure.step = step?.repaired(lengthMax: Self.codeCharactersMax)
+        failure.step = step?.repaired(lengthMax: Self.codeCharactersMax + StepUndo.prefix.count)
         return failure
     }
 

@@ -4,6 +4,8 @@ package enum Outcome: Sendable {
     case succeeded(output: String)
     /// The handler threw an error. With a ``JobFailure/limitWait`` the job only waits for a limit.
     case failed(JobFailure)
+    /// The body of a step has failed for the `failures`th time, and the step has attempts left. Without a backoff, the job's applies.
+    case stepFailed(JobFailure, failures: Int, backoff: Backoff?)
     /// The handler threw a ``JobSnooze``. Nothing has failed, and no attempt is used.
     case snoozed(JobSnooze)
     /// The handler has reached a sleep, a signal or a call that is not over. No attempt is used.
@@ -86,6 +88,12 @@ public enum Settlement: Sendable, Equatable {
         case .handedBack: self = .handBack
         case .suspended: self = .suspend
         case .cancelled(let failure): self = .cancel(failure)
+        case .stepFailed(let failure, let failures, let backoff):
+            // The step has its own attempts, so those of the job do not limit this.
+            let delay =
+                backoff?.delay(afterAttempt: failures, using: &random)
+                ?? policy.delay(afterAttempt: failures, using: &random)
+            self = again(failure, after: delay, spendsAttempt: true)
         case .snoozed(let snooze):
             let delay = bounded(snooze.pause)
             self =
