@@ -221,13 +221,15 @@ package struct RecordedStep: Sendable, Equatable {
     package var isSkipped: Bool
     /// The branch that has stopped an `all`, or has won a `first`.
     package var branch: Int?
+    /// The step in whose body it has run.
+    package var within: String?
 
     package init(
         kind: StepKind, answer: StepAnswer, number: Int, undo: StepUndo? = nil, isGuarded: Bool = false,
-        isSkipped: Bool = false, branch: Int? = nil
+        isSkipped: Bool = false, branch: Int? = nil, within: String? = nil
     ) {
         (self.kind, self.answer, self.number, self.undo) = (kind, answer, number, undo)
-        (self.isGuarded, self.isSkipped, self.branch) = (isGuarded, isSkipped, branch)
+        (self.isGuarded, self.isSkipped, self.branch, self.within) = (isGuarded, isSkipped, branch, within)
     }
 }
 
