@@ -90,6 +90,12 @@ begin
     execute format('update %s set %I = %s where %s', timer.relation, timer.time_column, format(new_time, timer.time_column),
         case when names is null then 'true' else format('%I::text = any ($2)', timer.named_by) end)
     using value, names;
+    -- A child names its parent by the time of its creation.
+    if timer_name = 'job created' then
+        execute format('update gaia.job set parent_created_at = %s where parent_key is not null and fixture.selects($2, parent_key)',
+            format(new_time, 'parent_created_at'))
+        using value, names;
+    end if;
 end $$;
 
 create or replace function fixture.set_time(timer text, moment timestamptz, names text[] default null) returns void

@@ -68,6 +68,10 @@ import PostgresClient
 /// | `gaia.start_child` | `Steps` | a step that calls a job must create it in the same transaction |
 /// | `gaia.is_orphan` | `Steps` | a step must call its child again if only another caller has cancelled it |
 /// | `gaia.forget_dependencies` | `Enqueueing` | a job that reuses a key must not inherit the old job's dependencies |
+/// | `gaia.make_room` | `Workflows` | a handler's new child can replace a withdrawn one |
+/// | `gaia.recall_dependents` | `Workflows` | the jobs that waited for the withdrawn child must wait for the new one |
+/// | `gaia.delete_left_over` | `Workflows` | a job that reuses a key must not inherit the jobs that the old job has enqueued |
+/// | `gaia.delete_left_over` | `Calls` | nor those that it has called |
 /// | `gaia.tick_of` | `Workflows` | a job can wait for a tick of a schedule, whose job does not exist yet |
 ///
 /// A folder can also put a trigger on a table below it, as `Effects` does on gaia.job. The lower folder does not know of it.

@@ -210,7 +210,8 @@ struct RetentionTests {
                 select gaia.enqueue_after('["test/upstream"]', 'test.do.v1', '{}', 'next', run => 'r');
                 select gaia.cancel_run('r'), gaia.record_step('test/parent', \(parent.token), 's');
                 select fixture.turn_steps_into_calls('called', '1'), fixture.set_subject('mina', '{called}');
-                update gaia.job set parent_subsystem = 'test', parent_key = 'parent' where key = 'child';
+                update gaia.job set parent_subsystem = 'test', parent_key = 'parent',
+                    parent_created_at = (select created_at from gaia.job where key = 'parent') where key = 'child';
                 -- A client can give itself any name, and that does not make its job a child.
                 update gaia.job set producer = 'test/parent' where key = 'alone'
                 """)

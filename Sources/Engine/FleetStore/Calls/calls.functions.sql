@@ -1,13 +1,13 @@
 -- Calls: a step enqueues a child job and waits for its result.
 
--- Whether a child job was cancelled only because its caller stopped. Such a child can run again if another job calls it.
+-- Whether a child job was cancelled only because its caller or its run was. Such a child can run again if another job calls it.
 create or replace function gaia.is_orphan(the_subsystem text, the_key text) returns boolean
 language plpgsql stable as $$
 begin
     return exists (
         select from gaia.job child
         where subsystem = the_subsystem and key = the_key and is_child and state = 'cancelled'
-          and (gaia.own_objection(child, false, '{}', null)).reason is null);
+          and (gaia.own_objection(child, false, '{}', gaia.run_to_leave(child, null))).reason is null);
 end $$;
 
 -- Whether a called child is still unfinished although no job waits for it any more.
@@ -76,6 +76,59 @@ begin
     end if;
 end $$;
 
+-- Returns the key of a child whose call gives none. Clients cannot use keys that begin with 'call/' (see JobNames.swift).
+create or replace function gaia.default_child_key(caller gaia.job, the_name text) returns text
+language sql immutable as $$
+    select case when octet_length(key) <= 200 then key else 'call/' || left(the_name, 30) || '~' || encode(gaia.text_hash(key), 'hex') end
+    from (
+        select 'call/' || caller.subsystem || '/' || caller.key || '/' || the_name || gaia.revision_suffix(caller.revisions, the_name)
+    ) whole (key)
+$$;
+
+-- Returns the key for the child of a call by a locked job. The child must not be one that an earlier job with the caller's key has made.
+create or replace function gaia.choose_child_key(caller gaia.job, the_name text, child_subsystem text, given_key text) returns text
+language plpgsql as $$
+begin
+    if given_key is not null then
+        perform gaia.delete_left_over(caller, child_subsystem, given_key);
+        return given_key;
+    end if;
+    update gaia.job set revisions = gaia.with_revision(revisions, array[the_name])
+    where subsystem = caller.subsystem and key = caller.key and exists (
+        select from gaia.job_by_key(child_subsystem, gaia.default_child_key(caller, the_name)) child
+        -- An erased child no longer names its parent, so we go by its age.
+        where coalesce(child.parent_created_at <> caller.created_at, child.created_at < caller.created_at));
+    if found then
+        select * into caller from gaia.job where subsystem = caller.subsystem and key = caller.key;
+    end if;
+    return gaia.default_child_key(caller, the_name);
+end $$;
+
+-- Makes a locked, stored job ready for a call. If its run is cancelled, it joins the caller's. It runs again if it was cancelled only with
+-- another caller, or if it has failed and `is_again`. With `is_own`, it then gets the payload of this call.
+create or replace function gaia.revive_child(caller gaia.job, existing gaia.job, child jsonb, is_again boolean, is_own boolean) returns void
+language plpgsql as $$
+declare
+    note constant pg_catalog.text := format('run again with its caller %s/%s', caller.subsystem, caller.key);
+    runs_again constant boolean := (is_again or gaia.is_orphan(existing.subsystem, existing.key))
+        and (gaia.own_objection(existing, false, '{}', gaia.run_to_leave(existing, null))).reason is null;
+    moves constant boolean := (runs_again or existing.finished_at is null) and gaia.can_inherit(caller, existing);
+begin
+    if moves then
+        perform gaia.move_child(existing, caller);
+    end if;
+    if runs_again and gaia.run_again(
+        array[existing.subsystem], array[existing.key], true, '{}', note, array[case when is_own then child ->> 'payload' end]) > 0 then
+        update gaia.job set sender = child ->> 'sender' where subsystem = existing.subsystem and key = existing.key and is_own;
+    end if;
+    -- The child does not enqueue again what it has enqueued before. So the jobs that its former run has cancelled must run again too.
+    perform gaia.run_again(array_agg(job.subsystem), array_agg(job.key), false, '{}', note)
+    from gaia.job_by_key(existing.subsystem, existing.key) moved, gaia.family_of(moved) member,
+        gaia.job_by_key(member.subsystem, member.key) job
+    where moves and job.state = 'cancelled' and not job.is_child
+    having count(*) > 0;
+end $$;
+
 -- Enqueues the child job of a call, unless it exists. `child` describes it in JSON, with an optional key. Returns its subsystem and key,
 -- or in `flaw` why we refuse the call. If both `child_key` and `flaw` are null, the attempt no longer owns its job.
 -- With `is_again`, an operator has retried the caller, so a child that has failed runs again, with the payload of this call.
@@ -87,15 +140,13 @@ declare
     callers pg_catalog.record;
     child_group pg_catalog.text;
     existing gaia.job;
+    is_own boolean := false;
     has_steps boolean;
     cycle_flaw pg_catalog.text;
     hint pg_catalog.text;
 begin
     child_subsystem := split_part(child ->> 'type', '.', 1);
-    -- Build the child's default key. Clients cannot use keys that begin with 'call/' (see JobNames.swift), so it cannot clash.
-    child_key := 'call/' || caller.subsystem || '/' || caller.key || '/' || the_name || gaia.revision_suffix(caller.revisions, the_name);
-    child_key := coalesce(child ->> 'key', case when octet_length(child_key) <= 200 then child_key
-        else 'call/' || left(the_name, 30) || '~' || encode(gaia.text_hash(child_key), 'hex') end);
+    child_key := gaia.choose_child_key(caller, the_name, child_subsystem, child ->> 'key');
     -- The leader may be cancelling this child right now, because another of its callers has stopped. The lock waits for that to finish.
     select * into existing from gaia.job where subsystem = child_subsystem and key = child_key for no key update;
     -- Find the group that the child would run in. An existing child keeps its own group, whatever this call asks for.
@@ -126,21 +177,19 @@ begin
     if flaw is not null then
         return;
     end if;
-    if is_again and existing.key is not null or gaia.is_orphan(child_subsystem, child_key) then
-        if (gaia.own_objection(existing, false, '{}', null)).reason is null then
-            perform gaia.run_again(
-                array[child_subsystem], array[child_key], true, '{}',
-                format('run again with its caller %s/%s', caller.subsystem, caller.key),
-                array[case when is_again and existing.is_child then child ->> 'payload' end]);
-            update gaia.job set sender = child ->> 'sender'
-            where subsystem = child_subsystem and key = child_key and is_again and existing.is_child;
-        end if;
+    if existing.key is not null then
+        -- A retried caller can correct the payload of its child, but not while another job needs the child as it is.
+        is_own := is_again and existing.is_child and (existing.state = 'succeeded' or not exists (
+            select from gaia.calls_of(existing.subsystem, existing.key) step
+            where step.state in ('waiting', 'again') and (step.subsystem, step.key) <> (caller.subsystem, caller.key)
+              and gaia.is_unfinished(step.subsystem, step.key)));
+        perform gaia.revive_child(caller, existing, child, is_again, is_own);
     end if;
     if caller.priority <> 0 and gaia.is_fair(child_subsystem) then
         child := jsonb_build_object('priority', caller.priority) || child;
     end if;
     -- If the caller was retried and its child exists, do not enqueue the child again. A changed payload would be refused as a conflict.
-    if (is_again and existing.is_child) is not true then
+    if not is_own then
         if gaia.fan_out(
             caller.subsystem, caller.key, caller.token, caller.traceparent,
             jsonb_build_array(child || jsonb_build_object('key', child_key)), '[]', null, null, false, is_call => true) = 'fenced' then
@@ -165,7 +214,7 @@ begin
     -- A clean-up job that waits for the caller must also wait for the child. So we record the call as a dependency, which it can follow.
     insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, is_call, state, progress, acyclic)
     values (caller.subsystem, caller.key, child_subsystem, child_key, false, true, 'closed', 'ignored', true)
-    on conflict do nothing;
+    on conflict on constraint dependency_pkey do update set is_detached = false where dependency.is_detached;
 exception when data_exception or unique_violation then
     get stacked diagnostics flaw = message_text, hint = pg_exception_hint;
     flaw := concat_ws('; ', flaw, nullif(hint, ''));

@@ -98,13 +98,13 @@ begin
     compensated := array(select job from gaia.compensated(
         array(select subsystem || '/' || key from unnest(subsystems, keys) given (subsystem, key) where bulk.verb = 'retry'), '{}'));
     with matched as materialized (
-        select job.subsystem, job.key, type, state, subject, coalesce(retried_at, created_at) as since,
+        select job.subsystem, job.key, type, state, subject, is_child, coalesce(retried_at, created_at) as since,
             gaia.bulk_objection(bulk, job, compensated) as objection, gaia.bulk_place(bulk.verb, job) as place
         from unnest(subsystems, keys) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
     ), taken as materialized (
         select * from matched where objection is null limit jobs_max - bulk.jobs
     ), stored as (
-        insert into gaia.bulk_job select bulk.id, place, subsystem, key, since from taken on conflict do nothing
+        insert into gaia.bulk_job select bulk.id, place, subsystem, key, since, is_child from taken on conflict do nothing
     )
     select bulk.jobs + (select count(*) from taken), bulk.jobs + (select count(*) from matched where objection is null) > jobs_max,
         bulk.longer_subjects + (select count(*) from taken where subject <> nullif(bulk.filter ->> 'subject', '')),
@@ -122,6 +122,9 @@ begin
     into bulk.jobs, bulk.is_cut, bulk.longer_subjects, bulk.types, bulk.states, bulk.left_alone, bulk.examples;
     if next_cursor is null or bulk.is_cut then
         bulk.state := 'ready';
+        if bulk.verb = 'cancel' then
+            bulk := gaia.bulk_spare(bulk);
+        end if;
         if bulk.verb in ('cancel', 'drop') and bulk.jobs <= followed_max then
             bulk.downstream := gaia.count_downstream(
                 array(select subsystem || '/' || key from gaia.bulk_job where action = bulk.id), followed_max);
@@ -204,7 +207,8 @@ begin
             or gaia.bulk_objection(bulk, stored, compensated) is not null then
             bulk.skipped := bulk.skipped + 1;
         else
-            if bulk.verb = 'cancel' and not gaia.cancel_at_once(stored.subsystem, stored.key, bulk.reason, is_decision => true) then
+            if bulk.verb = 'cancel' and not (case when counted.follows_caller then gaia.cancel_with_caller(stored, bulk.reason)
+                else gaia.cancel_at_once(stored.subsystem, stored.key, bulk.reason, is_decision => true) end) then
                 held := held || (stored.subsystem || '/' || stored.group_name);
                 continue;
             elsif bulk.verb = 'drop' then

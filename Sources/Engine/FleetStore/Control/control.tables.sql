@@ -114,5 +114,9 @@ create table gaia.bulk_job (
     key text not null,
     -- When the job was created or last retried. If that time has changed since the count, the action skips the job.
     since timestamptz not null,
+    -- is_child: a call has created the job. follows_caller: the action also cancels one of its callers. See sparing.functions.sql.
+    is_child boolean not null default false,
+    follows_caller boolean not null default false,
     primary key (action, place, subsystem, key)
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 10000);
+create index bulk_job_key on gaia.bulk_job (key);

@@ -21,6 +21,7 @@ language sql immutable as $$
             else 'other' end
         when 'cancelled' then case (gaia.last_error(errors)).code
             when 'not-needed' then 'not-needed'::gaia.end_reason
+            when 'withdrawn' then case when (gaia.last_error(errors)).worker <> '' then 'other' else 'withdrawn'::gaia.end_reason end
             when 'erased' then 'erased'
             else 'other' end
         else 'other' end
@@ -87,6 +88,14 @@ $$;
 create or replace function gaia.has_begun(job gaia.job) returns boolean
 language sql immutable as $$
     select job.state = 'running' or coalesce(job.claimed_at >= coalesce(job.retried_at, job.claimed_at), false)
+$$;
+
+-- Whether no handler has ever run this job. A first claim that has only ended the job, as in a cancelled run, does not count.
+create or replace function gaia.has_never_run(job gaia.job) returns boolean
+language sql immutable as $$
+    select job.claimed_at is null
+        or job.state in ('cancelled', 'discarded') and job.attempt = 0 and job.retried_at is null and job.steps = 0
+            and (job.started_at = job.finished_at or gaia.why_ended(job.state, job.errors) = 'withdrawn') is true
 $$;
 
 -- Whether the ledger has this job, and the job has not reached a final state. It locks nothing.

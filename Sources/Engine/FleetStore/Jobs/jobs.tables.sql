@@ -12,7 +12,7 @@ create domain gaia.wait_reason as text check (value in ('jobs', 'step'));
 -- An entry of gaia.job.errors: see gaia.last_error. `worker` is empty if the ledger wrote the entry itself.
 create type gaia.job_error as (kind text, code text, message text, attempt integer, worker text, at text, step text);
 -- Why a job has ended, as far as a rule depends on it: see gaia.why_ended. This is an enum, so that a misspelt reason is an error.
-create type gaia.end_reason as enum ('expired', 'deadline', 'cycle', 'undecodable-step', 'not-needed', 'erased', 'other');
+create type gaia.end_reason as enum ('expired', 'deadline', 'cycle', 'undecodable-step', 'not-needed', 'withdrawn', 'erased', 'other');
 -- A text that fits into a property of an AMQP message.
 create domain gaia.short_string as text check (octet_length(value) <= 255);
 
@@ -68,6 +68,12 @@ create table gaia.job (
     -- The job whose handler has enqueued or called this one. `producer` then names it too, but a client can claim any such name.
     parent_subsystem text,
     parent_key text,
+    -- The parent's created_at. A key can be used again after its retention, so the key alone does not name the parent: see gaia.parent_of.
+    parent_created_at timestamptz,
+    -- True if the parent has enqueued this job, and not in an undo. A retry of the parent with another payload can then withdraw it.
+    is_planned boolean not null default false,
+    -- True if the parent has named another run for this job. It then stays in that run, whoever needs it: see gaia.can_inherit.
+    has_own_run boolean not null default false,
     -- Whose grants apply while the job runs, if `producer` does not say that: see senders.functions.sql.
     sender gaia.short_string,
     -- The name of the run that the job belongs to. Jobs that this job enqueues or calls join the same run.
@@ -164,6 +170,9 @@ create index job_subject on gaia.job (subject text_pattern_ops, created_at, hash
 create index job_run on gaia.job (run text_pattern_ops, created_at, subsystem, key) where run is not null;
 -- For listing recent runs. The condition differs from that of job_run, so that a statement about one run cannot use this index.
 create index job_run_recent on gaia.job (created_at, run) where run <> '';
+-- Only children are in the next two indexes. The first has an expression, so that no lookup by subsystem and key can use it.
+create index job_parent on gaia.job ((parent_subsystem || '/' || parent_key)) where parent_key is not null;
+create index job_called_in_run on gaia.job (run) where is_child and run is not null;
 create index job_expiring on gaia.job (expires_at) where expires_at is not null;
 create index job_people on gaia.job using gin (people) where people is not null;
 

@@ -21,6 +21,21 @@ language sql stable as $$ select * from gaia.job where subsystem = the_subsystem
 create or replace function gaia.job_named(name text) returns setof gaia.job
 language sql stable as $$ select * from gaia.job_by_key(split_part(name, '/', 1), substr(name, strpos(name, '/') + 1)) $$;
 
+-- Returns the job that has enqueued or called this one, unless retention has deleted it. A newer job with its key does not count.
+create or replace function gaia.parent_of(child gaia.job) returns setof gaia.job
+language sql stable as $$
+    select * from gaia.job_by_key(child.parent_subsystem, child.parent_key) where created_at = child.parent_created_at
+$$;
+
+-- Returns the jobs that this job has created, by enqueueing or calling them.
+create or replace function gaia.children_of(parent gaia.job) returns setof gaia.job
+language sql stable as $$
+    select * from gaia.job
+    where parent_subsystem || '/' || parent_key = parent.subsystem || '/' || parent.key and parent_key is not null
+      and parent_created_at = parent.created_at
+    offset 0
+$$;
+
 -- Returns the ctids of the given jobs, so that an update or a delete can address their rows directly. The caller must have locked the jobs.
 create or replace function gaia.places_of_jobs(the_subsystem text, keys text[]) returns tid[]
 language plpgsql stable as $$

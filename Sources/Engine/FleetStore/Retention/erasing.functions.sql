@@ -75,6 +75,7 @@ begin
             new.producer := null;
             new.parent_subsystem := null;
             new.parent_key := null;
+            new.parent_created_at := null;
             -- A group's name often contains the person's id, so clear it. The backlog keeps the name until the job has left its group.
             new.group_name := null;
             new.group_skips := false;

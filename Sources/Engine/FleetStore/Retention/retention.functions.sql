@@ -57,13 +57,12 @@ language sql stable as $$
         -- its details. So we keep such a job whole if `is_copied`, or if its parent is unfinished or indeterminate. A failed parent does
         -- not count, or parent and child could keep each other forever.
         or job.state <> 'succeeded' and (is_copied or job.parent_key is not null and exists (
-            select from gaia.job_by_key(job.parent_subsystem, job.parent_key)
-            where finished_at is null or state = 'indeterminate')) is true,
+            select from gaia.parent_of(job) where finished_at is null or state = 'indeterminate')) is true,
         job.state = 'succeeded' and (
             -- The job's parent can run again, and would then enqueue it a second time.
             job.parent_key is not null and (
                 select state <> 'succeeded' and (state <> 'cancelled' or run is not null)
-                from gaia.job_by_key(job.parent_subsystem, job.parent_key))
+                from gaia.parent_of(job))
             or is_copied)
     from gaia.job_by_key(the_subsystem, the_key) job, lateral (
         -- `is_copied`: a caller's step has a copy of this job's output or error. To erase a person from that copy, we need this job's row.
@@ -110,6 +109,14 @@ begin
         delete from gaia.unpublished where key = any (keys) and subsystem = the_subsystem
     )
     delete from gaia.dependency using gone where dependency.subsystem = gone.subsystem and dependency.key = gone.key;
+    -- Otherwise a retry of the next job with the key would run these dependents again, or count their on_failure jobs as its own.
+    update gaia.dependency set is_detached = true
+    where ctid = any (array(
+        select locked.ctid from unnest(keys) given, lateral (
+            select ctid from gaia.dependency
+            where upstream_subsystem || '/' || upstream_key = the_subsystem || '/' || given
+              and not gaia.is_unfinished(dependency.subsystem, dependency.key)
+            for update skip locked) locked));
     perform gaia.delete_waiters(array_agg(subsystem), array_agg(key), array_agg(reply_to), array_agg(correlation_id))
     from gaia.waiter where key = any (keys) and subsystem = the_subsystem;
 end $$;

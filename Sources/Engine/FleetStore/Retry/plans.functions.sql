@@ -38,6 +38,7 @@ declare
     stored gaia.job;
     judged record;
     line gaia.retry_line;
+    withdrawn text[] := '{}';
 begin
     select * into stored from gaia.job where subsystem = the_subsystem and key = the_key;
     repeat := coalesce(repeat, '{}');
@@ -46,6 +47,12 @@ begin
         select *, subsystem || '/' || key as job, (subsystem, key) = (the_subsystem, the_key) as is_named
         from gaia.judge_retry(array[the_subsystem], array[the_key], true, repeat, null) order by is_named desc, subsystem, key
     loop
+        if judged.is_named and judged.reason is null and not gaia.is_same_json(coalesce(the_payload, stored.payload), stored.payload) then
+            withdrawn := array(
+                select subsystem || '/' || key from gaia.children_of(stored) child
+                where gaia.fate_of_child(child, stored) = 'withdraw' order by subsystem, key);
+        end if;
+        continue when judged.job = any (withdrawn);
         line := (judged.job, null, case when judged.reason is null then 'run' else 'leave' end, judged.reason, judged.other);
         if judged.is_named and judged.reason is null then
             -- The operator named this job, so we retry it even if a bulk retry would skip it. `reason` then says what the objection is.
@@ -71,6 +78,7 @@ begin
             return query select * from gaia.step_lines(stored, repeat);
         end if;
     end loop;
+    return query select unnest(withdrawn), null::text, 'leave', 'old-payload', null::text;
 end $$;
 
 -- Previews what gaia.retry_run would do with each job of a run, and changes nothing.

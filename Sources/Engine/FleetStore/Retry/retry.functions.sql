@@ -19,6 +19,11 @@ $$;
 create or replace function gaia.goes_on_undoing(job gaia.job) returns boolean
 language sql immutable as $$ select job.is_undoing and job.state <> 'cancelled' $$;
 
+-- Returns the run whose cancellation does not keep a child from running again, or else `lifted_run`. A child that is called again leaves
+-- its cancelled run, and joins that of its caller.
+create or replace function gaia.run_to_leave(child gaia.job, lifted_run text) returns text
+language sql immutable as $$ select case when child.is_child and not child.has_own_run then child.run else lifted_run end $$;
+
 -- Returns why a job cannot be retried, or null. We check only the job and its children. `other` names the step, job or run in the way.
 -- - is_named: the operator asked for this specific job. That overrides earlier decisions, such as a cancellation.
 -- - repeat: the steps that the operator wants to run again.
@@ -34,6 +39,7 @@ begin
     reason := case
         when stored.finished_at is null or stored.state = 'succeeded' then stored.state
         when stored.erased and (stored.payload = '{}' or gaia.why_ended(stored.state, stored.errors) = 'erased') then 'erased'
+        when gaia.why_ended(stored.state, stored.errors) = 'withdrawn' then 'withdrawn'
         when stored.details_removed then 'details-removed'
         when stored.outlived and not gaia.is_run_kept(stored.run) then 'outlived'
         when stored.run is distinct from lifted_run and not goes_on_undoing
@@ -64,7 +70,7 @@ begin
         select * into child from gaia.job
         where subsystem = step.child_subsystem and key = step.child_key and state in ('discarded', 'cancelled');
         continue when not found;
-        if (gaia.own_objection(child, false, '{}', lifted_run)).reason is not null then
+        if (gaia.own_objection(child, false, '{}', gaia.run_to_leave(child, lifted_run))).reason <> 'withdrawn' then
             select 'child', child.subsystem || '/' || child.key into reason, other;
             return;
         end if;
@@ -263,6 +269,7 @@ declare
     locked gaia.job;
     is_repeated boolean;
 begin
+    perform gaia.withdraw_old_plans(subsystems, keys, is_named, repeat, payloads) where payloads is not null;
     select array_agg(subsystem) as subsystems, array_agg(key) as keys, array_agg(payload) as payloads into chosen
     from (
         select job.subsystem, job.key, case when not gaia.is_same_json(payloads[number], job.payload) then payloads[number] end as payload
@@ -329,7 +336,7 @@ begin
         where exists (select from gaia.dependencies_of(given.subsystem, given.key))
           and (select finished_at is null from gaia.job where subsystem = given.subsystem and key = given.key)
     loop
-        update gaia.dependency set state = 'waiting', progress = 'busy', since = now()
+        update gaia.dependency set state = 'waiting', progress = 'busy', since = now(), is_detached = false
         where subsystem = dependent.subsystem and key = dependent.key and not is_call
           and (state <> 'met' or always and progress <> 'done'
             or (select on_failure or finished_at is null from gaia.job where subsystem = upstream_subsystem and key = upstream_key));

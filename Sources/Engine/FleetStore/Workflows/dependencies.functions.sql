@@ -15,7 +15,9 @@ language sql stable as $$ select * from gaia.dependency where subsystem || '/' |
 
 -- Returns the dependencies of other jobs on `job` (SUBSYSTEM/KEY).
 create or replace function gaia.dependencies_on(job text) returns setof gaia.dependency
-language sql stable as $$ select * from gaia.dependency where upstream_subsystem || '/' || upstream_key = job offset 0 $$;
+language sql stable as $$
+    select * from gaia.dependency where upstream_subsystem || '/' || upstream_key = job and not is_detached offset 0
+$$;
 
 -- The dependencies that keep a job waiting now. We write `not in` on purpose: if the condition matched that of the partial index
 -- dependency_open, the planner could read that whole index.
@@ -78,7 +80,8 @@ end $$;
 -- Adds dependencies to a job that the caller has locked. Returns false, and adds none, if they would create a cycle. We cannot
 -- see the rows of other open transactions, so the leader checks for cycles again later.
 -- An unknown subsystem is an error. Otherwise the job would wait a week for an upstream job that can never arrive.
-create or replace function gaia.add_dependencies(the_subsystem text, the_key text, after jsonb) returns boolean
+create or replace function gaia.add_dependencies(the_subsystem text, the_key text, after jsonb, is_by_parent boolean default false)
+returns boolean
 language plpgsql as $$
 declare
     subsystems pg_catalog.text[];
@@ -108,8 +111,9 @@ begin
     if gaia.depends_on(subsystems, keys, the_subsystem, the_key) then
         return false;
     end if;
-    insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, on_failure)
-    select the_subsystem, the_key, * from unnest(subsystems, keys, flags, failure_flags) as upstream (subsystem, key, always, on_failure)
+    insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, on_failure, is_added)
+    select the_subsystem, the_key, *, is_by_parent
+    from unnest(subsystems, keys, flags, failure_flags) as upstream (subsystem, key, always, on_failure)
     order by upstream.subsystem, upstream.key
     on conflict do nothing;
     perform gaia.wake_dependencies(the_subsystem, the_key, subsystems, keys);
@@ -283,11 +287,9 @@ declare
         from jsonb_array_elements(jobs) document);
     child pg_catalog.jsonb;
     is_next_waiting boolean;
-    the_subject pg_catalog.text;
-    the_run pg_catalog.text;
-    is_from_cleanup boolean;
+    parent gaia.job;
     is_held boolean;
-    corrected_since bigint;
+    is_replacement boolean;
     child_subsystem pg_catalog.text;
 begin
     if next_key is not null then
@@ -297,8 +299,7 @@ begin
             return 'absent';
         end if;
     end if;
-    select subject, run, is_cleanup or is_undoing, not (is_call or is_undoing), case when revisions ? '' then coalesce(waited_token, 0) end
-    into the_subject, the_run, is_from_cleanup, is_held, corrected_since from gaia.job
+    select * into parent from gaia.job
     where subsystem = the_subsystem and key = the_key and token = the_token and state = 'running' and gaia.lock_lives(worker, epoch, null);
     if not found then
         return 'fenced';
@@ -308,36 +309,36 @@ begin
         -- `next` does not wait for the parent. That is fine if an earlier attempt has already made `next` wait for the same new jobs.
         return case when gaia.has_dependencies(next_subsystem, next_key, children) then 'enqueued' else 'not-waiting' end;
     end if;
+    is_held := not (is_call or parent.is_undoing);
+    -- `after` can name a child that the handler enqueues later. The child of an earlier job with the parent's key must not stand in for it.
+    if after <> '[]' then
+        perform gaia.delete_left_over(parent, upstream.subsystem, upstream.key)
+        from (select * from gaia.upstreams(after) order by subsystem, key) upstream;
+    end if;
     -- Enqueue in key order, so that all transactions take their locks in the same order. Jobs with a group keep the order of the list.
     for child in
         select document from jsonb_array_elements(jobs) with ordinality as entry (document, number)
         order by case when document ? 'group' then number end, split_part(document ->> 'type', '.', 1), document ->> 'key'
     loop
         child_subsystem := split_part(child ->> 'type', '.', 1);
-        if corrected_since is not null then
-            -- An operator retried the parent with a new payload. If this child exists and still waits for the parent, update its payload.
-            update gaia.job
-            set payload = child ->> 'payload', sender = child ->> 'sender',
-                payload_hash = case when payload_hash is not null then gaia.text_hash(child ->> 'payload') end
-            where subsystem = child_subsystem and key = child ->> 'key' and not erased and not details_removed
-              and not gaia.is_same_json(payload, child ->> 'payload') and exists (
-                  select from gaia.dependency
-                  where (subsystem, key, upstream_subsystem, upstream_key) = (job.subsystem, job.key, the_subsystem, the_key)
-                    and plan_token > corrected_since);
+        is_replacement := false;
+        if exists (select from gaia.job where subsystem = child_subsystem and key = child ->> 'key') then
+            is_replacement := gaia.make_room(parent, child, after);
         end if;
         if gaia.enqueue_after(
             after, child ->> 'type', child -> 'payload', child ->> 'key', '0', child ->> 'reply_to', child ->> 'correlation_id',
-            coalesce(child ->> 'subject', the_subject), coalesce((child ->> 'max_attempts')::integer, 0),
+            coalesce(child ->> 'subject', parent.subject), coalesce((child ->> 'max_attempts')::integer, 0),
             gaia.from_ms((child ->> 'deadline_ms')::bigint), child ->> 'backoff',
             coalesce((child ->> 'priority')::integer, 0), child ->> 'group', child ->> 'group_failure',
             gaia.from_ms((child ->> 'debounce_ms')::bigint), gaia.from_ms((child ->> 'debounce_max_ms')::bigint),
-            coalesce(child ->> 'run', case when not child ? 'debounce_ms' then the_run end),
+            coalesce(child ->> 'run', case when not child ? 'debounce_ms' then parent.run end),
             coalesce((child ->> 'expires_at')::timestamptz, now() + gaia.from_ms((child ->> 'expires_in_ms')::bigint))
         ) = 'scheduled' then
             update gaia.job
-            set parent_subsystem = the_subsystem, parent_key = the_key, producer = the_subsystem || '/' || the_key,
-                traceparent = the_traceparent, is_child = fan_out.is_call,
-                sender = child ->> 'sender', is_cleanup = is_cleanup or is_from_cleanup and run is not distinct from the_run
+            set parent_subsystem = the_subsystem, parent_key = the_key, parent_created_at = parent.created_at,
+                producer = the_subsystem || '/' || the_key, traceparent = the_traceparent, sender = child ->> 'sender',
+                is_child = fan_out.is_call, is_planned = is_held, has_own_run = run is not null and run is distinct from parent.run,
+                is_cleanup = is_cleanup or (parent.is_cleanup or parent.is_undoing) and run is not distinct from parent.run
             where subsystem = child_subsystem and key = child ->> 'key';
             if is_held then
                 insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, plan_token, acyclic)
@@ -345,9 +346,12 @@ begin
                 on conflict do nothing;
                 perform gaia.hold_back(child_subsystem, child ->> 'key');
             end if;
+            if is_replacement then
+                perform gaia.recall_dependents(child_subsystem, child ->> 'key');
+            end if;
         end if;
     end loop;
-    if next_key is not null and not gaia.add_dependencies(next_subsystem, next_key, children) then
+    if next_key is not null and not gaia.add_dependencies(next_subsystem, next_key, children, is_by_parent => true) then
         raise exception '%/% would wait for itself', next_subsystem, next_key using errcode = 'invalid_parameter_value',
             hint = 'jobs that run before it must not wait for it';
     end if;

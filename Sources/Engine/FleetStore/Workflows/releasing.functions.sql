@@ -57,9 +57,20 @@ language sql stable as $$
         when 'step' then gaia.step_wait_of(the_subsystem, the_key) end
 $$;
 
--- Whether a job was skipped: it runs only after a failure, and nothing failed. We store that as 'cancelled' with the code 'not-needed'.
+-- Whether a job was skipped. We store that as 'cancelled'. The code is 'not-needed' if the job runs only after a failure, and nothing
+-- failed. It is 'withdrawn' if its parent was retried with another payload.
 create or replace function gaia.is_not_needed(state text, errors jsonb) returns boolean
-language sql immutable as $$ select gaia.why_ended(state, errors) = 'not-needed' $$;
+language sql immutable as $$ select gaia.why_ended(state, errors) in ('not-needed', 'withdrawn') $$;
+
+-- Whether a job was withdrawn, and the corrected attempt of its parent can still enqueue it again. Its dependents wait until that is clear.
+create or replace function gaia.may_return(the_subsystem text, the_key text) returns boolean
+language plpgsql stable as $$
+begin
+    return exists (
+        select from gaia.job_by_key(the_subsystem, the_key) child, gaia.parent_of(child) parent
+        where gaia.why_ended(child.state, child.errors) = 'withdrawn'
+          and parent.finished_at is null and parent.waits_for is distinct from 'step');
+end $$;
 
 -- Whether a job cannot go on without an operator. That is so if it is indeterminate, a dependency blocks it, or it waits only for children
 -- that need an operator. It is also so if another job is first in its group, and that one needs an operator or has failed and blocks it.
@@ -97,11 +108,13 @@ declare
     stored record;
     least_progress text;
 begin
-    select finished_at, state = 'succeeded' or gaia.is_not_needed(state, errors) as has_ended_well
+    select finished_at, state, state = 'succeeded' or gaia.is_not_needed(state, errors) as has_ended_well
     into stored from gaia.job where subsystem = the_subsystem and key = the_key;
     if not found then
         return null;
     elsif stored.finished_at is null and not gaia.needs_operator(the_subsystem, the_key) then
+        return 'busy';
+    elsif stored.state = 'cancelled' and gaia.may_return(the_subsystem, the_key) then
         return 'busy';
     end if;
     select progress into least_progress from gaia.dependency
@@ -127,7 +140,9 @@ language sql stable as $$
             when dependency.state = 'met' then 'met'
             when dependent.is_waiting is not true then 'closed'
             when upstream.state = 'succeeded' or upstream.has_planned then 'met'
-            when upstream.state = 'cancelled' then case when upstream.is_not_needed then 'not-needed' else 'cancelled' end
+            when upstream.state = 'cancelled' then case
+                when not upstream.is_not_needed then 'cancelled'
+                when gaia.may_return(dependency.upstream_subsystem, dependency.upstream_key) then 'waiting' else 'not-needed' end
             when upstream.is_dropped then 'dropped'
             when upstream.state is null then coalesce(missing.verdict, 'waiting')
             when upstream.state = 'discarded' or gaia.needs_operator(dependency.upstream_subsystem, dependency.upstream_key) then 'blocked'
@@ -269,7 +284,8 @@ begin
     for edge in
         select given.*, judged.*, given.subsystem || '/' || given.key as upstream
         from (select distinct * from unnest(subsystems, keys)) as given (subsystem, key), lateral (
-            select dependency.ctid as row_id, dependency.state as old_state, dependency.progress as old_progress, plan_token, judge.*
+            select dependency.ctid as row_id, dependency.state as old_state, dependency.progress as old_progress, plan_token,
+                always, judge.*
             from gaia.dependency, gaia.judge(dependency)
             where (subsystem, key, upstream_subsystem, upstream_key) = (the_subsystem, the_key, given.subsystem, given.key)
             offset 0) judged
@@ -306,6 +322,10 @@ begin
             continue;
         end if;
         continue when (edge.verdict, edge.progress) = (edge.old_state, edge.old_progress);
+        if edge.verdict = 'closed' and edge.old_state <> 'closed' and not edge.always and edge.plan_token is null then
+            -- If the upstream job is locked, the dependency stays open, so that the leader's periodic review comes back to it.
+            continue when not gaia.release_child(edge.subsystem, edge.key, the_subsystem || '/' || the_key);
+        end if;
         -- One failure can block a long chain of jobs. We emit 'job.blocked' only for the job directly after the failure, and only once.
         -- If another failed upstream job already blocks this job directly, we set `blocker` to '' and emit nothing.
         if edge.verdict = 'blocked' and edge.old_state <> 'blocked' and not edge.is_behind and blocker is null then

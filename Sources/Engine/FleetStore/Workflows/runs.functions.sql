@@ -54,6 +54,8 @@ declare
 begin
     if reason is null or locked.finished_at is not null or locked.is_undoing then
         return false;
+    elsif locked.is_child and gaia.hand_over(locked) then
+        return false;
     end if;
     perform gaia.cancel_at_once(locked.subsystem, locked.key, reason);
     return true;
@@ -90,6 +92,8 @@ begin
             perform gaia.wake_later(listed.subsystem, listed.key);
         end if;
         continue when locked.run is distinct from request.run or locked.finished_at is not null;
+        -- A child that we have handed over to a clean-up job takes its own children along, after we have listed them.
+        continue when locked.is_cleanup and not request.includes_cleanup or locked.is_child and gaia.hand_over(locked);
         if is_patient then
             perform gaia.cancel(locked.subsystem, locked.key, request.reason, false);
         elsif not gaia.cancel_at_once(locked.subsystem, locked.key, request.reason) then
@@ -132,6 +136,7 @@ begin
     on conflict on constraint run_cancellation_pkey do update
     set run = excluded.run, includes_cleanup = stored.includes_cleanup or excluded.includes_cleanup, swept_time = default
     returning stored.* into request;
+    perform gaia.spare_shared_children(run);
     select * into cancelled, requested, spared, is_complete from gaia.sweep_run(request, true);
     is_known := exists (select from gaia.jobs_of_run(run));
 end $$;

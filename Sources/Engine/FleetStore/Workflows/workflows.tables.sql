@@ -31,6 +31,10 @@ create table gaia.dependency (
     since timestamptz not null default now(),
     -- Whether the leader has checked that this row is not part of a cycle.
     acyclic boolean not null default false,
+    -- True if the parent of the upstream job has added this row, with `before`. If it withdraws that job, we delete the row.
+    is_added boolean not null default false,
+    -- True if this job has ended, and retention has deleted the upstream job since. A new job with that key is then no concern of this one.
+    is_detached boolean not null default false,
     primary key (subsystem, key, upstream_subsystem, upstream_key)
 ) with (autovacuum_vacuum_scale_factor = 0.02);
 -- On an empty table, the planner can pick the wrong index and keep that plan. So we index expressions: each query then fits only one index.

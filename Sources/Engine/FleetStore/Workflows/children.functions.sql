@@ -1,0 +1,115 @@
+-- Children that several jobs share. See "Shared children" in docs/how-to/workflows.md.
+--
+-- For example, the runs 'monday' and 'tuesday' both call the job api/rates by its key. The first call creates it, in the run 'monday'.
+-- If that run is cancelled, api/rates moves to 'tuesday' and goes on. So every claim can still decide by the job's own run alone.
+
+-- Lists the unfinished jobs that need this job's result: they wait for it in a call, or name it in `after`. A job can appear twice.
+create or replace function gaia.jobs_that_need(the_subsystem text, the_key text) returns setof gaia.job
+language sql stable as $$
+    select caller.* from gaia.calls_of(the_subsystem, the_key) step, gaia.job_by_key(step.subsystem, step.key) caller
+    where step.state in ('waiting', 'again') and caller.finished_at is null
+    union all
+    select dependent.*
+    from gaia.dependencies_on(the_subsystem || '/' || the_key) dependency, gaia.job_by_key(dependency.subsystem, dependency.key) dependent
+    where dependency.state not in ('met', 'closed') and not dependency.always and dependency.plan_token is null
+      and dependent.waits_for = 'jobs'
+$$;
+
+-- Lists a job and the jobs of its run that work for it: those that it has enqueued or called, their children, and so on.
+create or replace function gaia.family_of(head gaia.job) returns table (subsystem text, key text)
+language sql stable as $$
+    with recursive family (subsystem, key) as (
+        select head.subsystem, head.key
+        union
+        select child.subsystem, child.key
+        from family, gaia.job_by_key(family.subsystem, family.key) member, lateral (
+            select subsystem, key, run, has_own_run from gaia.children_of(member)
+            union all
+            select called.subsystem, called.key, called.run, called.has_own_run
+            from gaia.steps_of(member.subsystem, member.key) step, gaia.job_by_key(step.child_subsystem, step.child_key) called
+            where called.is_child and step.state in ('waiting', 'again')) child
+        where child.run is not distinct from head.run and not child.has_own_run
+    )
+    select * from family
+$$;
+
+-- Whether a child can move into the run of `heir`, a job that needs it. That run must not be cancelled too.
+create or replace function gaia.can_inherit(heir gaia.job, child gaia.job) returns boolean
+language sql stable as $$
+    select child.is_child and not child.has_own_run and gaia.run_cancel_reason(child.run, child.is_cleanup) is not null
+        and gaia.run_cancel_reason(heir.run, heir.is_cleanup or heir.is_undoing) is null
+$$;
+
+-- Moves a locked child into the run of `heir`, together with the jobs that work for it. Those that have succeeded stay where they are.
+create or replace function gaia.move_child(child gaia.job, heir gaia.job) returns void
+language plpgsql as $$
+declare
+    places constant pg_catalog.tid[] := array(
+        select locked.ctid from (select * from gaia.family_of(child) order by subsystem, key) member, lateral (
+            select ctid from gaia.job
+            where subsystem = member.subsystem and key = member.key and state <> 'succeeded' for no key update) locked);
+begin
+    update gaia.job set run = heir.run, is_cleanup = is_cleanup or heir.is_cleanup or heir.is_undoing, outlived = false
+    where ctid = any (places);
+end $$;
+
+-- Call this before you cancel a locked job because of its run. If it is a child that a job outside that cancellation needs, we move it to
+-- the oldest such job, and return true. If the leader would have to wait for a lock, we also return true, and look at the child again.
+create or replace function gaia.hand_over(child gaia.job) returns boolean
+language plpgsql set lock_timeout = '200ms' as $$
+declare
+    heir gaia.job;
+begin
+    select * into heir from gaia.jobs_that_need(child.subsystem, child.key) needer
+    where gaia.can_inherit(needer, child) order by created_at, subsystem, key limit 1;
+    if not found then
+        return false;
+    end if;
+    begin
+        perform gaia.move_child(child, heir);
+    exception when lock_not_available then
+        perform gaia.wake_later(child.subsystem, child.key);
+    end;
+    return true;
+end $$;
+
+-- Hands over the shared children of a run in the transaction that cancels it. Otherwise a claim could cancel one before the leader has
+-- reached it. If we miss one, for example because the second call commits at the same time, that caller runs it again: see gaia.is_orphan.
+create or replace function gaia.spare_shared_children(the_run text) returns void
+language plpgsql as $$
+declare
+    children_max constant integer := 10000;
+    listed pg_catalog.record;
+    locked gaia.job;
+begin
+    for listed in
+        select subsystem, key
+        from (select * from gaia.job where run = the_run and is_child and finished_at is null limit children_max) child
+        where exists (select from gaia.jobs_that_need(child.subsystem, child.key) needer where gaia.can_inherit(needer, child))
+        order by subsystem, key
+    loop
+        select * into locked from gaia.job where subsystem = listed.subsystem and key = listed.key for no key update;
+        perform gaia.hand_over(locked) where locked.finished_at is null;
+    end loop;
+end $$;
+
+-- Call this when a job has stopped waiting for an upstream job. If that is a child whose callers have gone, it was spared only for jobs
+-- like this one, so we cancel it with the last of them. Returns false if the child is locked, and the leader must try again.
+create or replace function gaia.release_child(the_subsystem text, the_key text, dependent text) returns boolean
+language plpgsql as $$
+begin
+    if not exists (select from gaia.job where subsystem = the_subsystem and key = the_key and is_child and finished_at is null) then
+        return true;
+    end if;
+    perform from gaia.job where subsystem = the_subsystem and key = the_key for no key update skip locked;
+    if not found then
+        return false;
+    elsif exists (select from gaia.jobs_that_need(the_subsystem, the_key))
+        -- An indeterminate caller goes on waiting when an operator has decided.
+        or exists (
+            select from gaia.calls_of(the_subsystem, the_key) step, gaia.job_by_key(step.subsystem, step.key) caller
+            where step.state = 'waiting' and caller.state = 'indeterminate') then
+        return true;
+    end if;
+    return gaia.cancel_at_once(the_subsystem, the_key, format('its callers have stopped, and %s no longer waits for it', dependent));
+end $$;
