@@ -59,7 +59,7 @@ begin
             delete from gaia.dependency
             where (subsystem, key, upstream_subsystem, upstream_key) = (child.subsystem, child.key, parent.subsystem, parent.key);
             delete from gaia.dependency
-            where upstream_subsystem || '/' || upstream_key = child.subsystem || '/' || child.key and is_added
+            where upstream_subsystem || '/' || upstream_key = child.subsystem || '/' || child.key and is_from_before
               and exists (
                   select from gaia.job
                   where subsystem = dependency.subsystem and key = dependency.key and gaia.has_never_run(job) for no key update);

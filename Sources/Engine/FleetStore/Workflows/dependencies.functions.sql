@@ -111,7 +111,7 @@ begin
     if gaia.depends_on(subsystems, keys, the_subsystem, the_key) then
         return false;
     end if;
-    insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, on_failure, is_added)
+    insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, on_failure, is_from_before)
     select the_subsystem, the_key, *, is_by_parent
     from unnest(subsystems, keys, flags, failure_flags) as upstream (subsystem, key, always, on_failure)
     order by upstream.subsystem, upstream.key

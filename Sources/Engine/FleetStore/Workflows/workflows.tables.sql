@@ -32,7 +32,7 @@ create table gaia.dependency (
     -- Whether the leader has checked that this row is not part of a cycle.
     acyclic boolean not null default false,
     -- True if the parent of the upstream job has added this row, with `before`. If it withdraws that job, we delete the row.
-    is_added boolean not null default false,
+    is_from_before boolean not null default false,
     -- True if this job has ended, and retention has deleted the upstream job since. A new job with that key is then no concern of this one.
     is_detached boolean not null default false,
     primary key (subsystem, key, upstream_subsystem, upstream_key)
