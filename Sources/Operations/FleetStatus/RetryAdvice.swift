@@ -33,6 +33,7 @@ package struct RetryAdvice: Sendable {
         case "caught": "its caller\(name) has gone on without it"
         case "compensated": "another job\(name) has already handled its failure"
         case "not-needed": "it runs only on failure"
+        case "withdrawn": "the job that enqueued it was retried with another payload"
         default: "its state is \(reason)"
         }
     }

@@ -62,6 +62,10 @@ extension RetryPlan.Line {
         case .keep where reason == "clean-up":
             text = "Keeps: \(what) for clean-up. A clean-up job runs again only if you name it to repeat."
         case .keep: text = "Keeps: \(what). What has succeeded does not run again."
+        case .leave where reason == "old-payload":
+            text =
+                "Withdraws: \(what) that the old payload has enqueued. "
+                + "Such a job runs only if the new attempt enqueues it again."
         case .leave where line.isStep:
             text = "Leaves alone: \(what), \(each)because the handler has gone on after its failure."
         case .leave:

@@ -62,6 +62,7 @@ package struct BulkView: Codable, Sendable {
             "unpatchable": "whose payload or patch the database cannot read",
             "handled": "whose handler has dealt with the failure", "undone": "whose handler has undone its steps",
             "no-time": "not waiting for a time",
+            "shared": "that other jobs need", "withdrawn": "withdrawn by a corrected retry",
         ]
         func list(_ counts: [String: Int], _ names: [String: [String]] = [:]) -> [String] {
             counts.sorted { ($1.value, $0.key) < ($0.value, $1.key) }.map { entry -> String in
