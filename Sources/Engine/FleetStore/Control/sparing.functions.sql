@@ -3,7 +3,9 @@
 
 -- Whether an action has counted this job, and has not acted on it yet.
 create or replace function gaia.is_in_bulk(the_id text, the_subsystem text, the_key text) returns boolean
-language sql stable as $$ select exists (select from gaia.bulk_job where key = the_key and subsystem = the_subsystem and action = the_id) $$;
+language sql stable as $$
+    select exists (select from gaia.bulk_job where key = the_key and subsystem = the_subsystem and action = the_id)
+$$;
 
 -- Call this when a cancel has counted all its jobs. We take out the children that other jobs need, with the jobs that work for them.
 -- Returns the action with its new counts.
