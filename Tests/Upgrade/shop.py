@@ -5,7 +5,7 @@ import os
 from datetime import timedelta
 from typing import Any
 
-from gaia_fleet import Cancelled, Failure, Fleet, Job
+from gaia_fleet import Failure, Fleet, Job
 
 Parameters = dict[str, Any]
 fleet = Fleet()
@@ -59,15 +59,14 @@ async def locking(params: Parameters, job: Job) -> str:
 
 @fleet.job("shop.order.v1")
 async def order(params: Parameters, job: Job) -> list[Any]:
-    results: list[Any] = [await job.step_at_most_once("charge", effect, job, "charge")]
-    try:
-        if "sleep" in params:
-            await job.sleep("rest", MONTH)
-        if "signal" in params:
-            results.append(await job.signal("approved", within=MONTH))
-        if "call" in params:
-            results.append(await job.call("child", order, {"signal": True}))
-    except Cancelled:
-        await job.step("refund", effect, job, "refund")
-        raise
+    async def refund(payment: str) -> None:
+        await effect(job, "refund")
+
+    results: list[Any] = [await job.step_at_most_once("charge", effect, job, "charge", undo=refund)]
+    if "sleep" in params:
+        await job.sleep("rest", MONTH)
+    if "signal" in params:
+        results.append(await job.signal("approved", within=MONTH))
+    if "call" in params:
+        results.append(await job.call("child", order, {"signal": True}))
     return results

@@ -180,11 +180,9 @@ async def together(params: dict[str, Any], job: Job) -> list[Any]:
         await job.step("draft", asyncio.sleep, 0.2)
         await job.step("ask", note, "asked")
 
-    async with asyncio.TaskGroup() as group:
-        answer = group.create_task(job.signal("answer", Order))
-        group.create_task(ask())
-    parts = await asyncio.gather(*(job.call(f"part-{number}", echo, {"n": number}) for number in range(40)))
-    return [answer.result().id, sum(part["n"] for part in parts)]
+    answer, _ = await job.all("talk", job.signal("answer", Order), ask)
+    parts = await job.all("parts", *(job.call(f"part-{number}", echo, {"n": number}) for number in range(40)))
+    return [answer.id, sum(part["n"] for part in parts)]
 
 
 @fleet.job(f"{SUBSYSTEM}.waits.v1")

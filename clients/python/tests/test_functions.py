@@ -9,8 +9,9 @@ import sys
 import threading
 from collections.abc import Callable
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, assert_type
 from unittest import mock
 
 import handlers
@@ -19,9 +20,9 @@ import sqlalchemy
 from handlers import Order
 from rig import PATIENCE, Rig, ended, until
 
-from gaia_fleet import Failure, Fleet, Job, PlainJob, Schedule, runner, testing
+from gaia_fleet import Failure, Fleet, Job, PlainJob, Schedule, Undo, runner, testing
 from gaia_fleet.attempt import Attempt, Outcome
-from gaia_fleet.branches import THREADS_PER_JOB
+from gaia_fleet.runtimes import THREADS_PER_JOB
 
 
 async def as_a_worker(handler: Callable[..., Any]) -> Outcome:
@@ -150,20 +151,23 @@ def test_sentry_gets_one_event_for_each_job_that_fails_for_good(rig: Rig) -> Non
     assert reported() == expected
 
 
-def test_a_step_passes_on_keywords_of_any_name() -> None:
-    def label(*, name: str, body: str, repeatable: bool) -> str:
-        return f"{name} {body} {repeatable}"
+def test_keywords_are_options_of_the_step_and_a_partial_has_those_of_the_body() -> None:
+    def label(name: str, attempts: int = 0, body: str = "none") -> str:
+        return f"{name} {attempts} {body}"
 
     def plain(params: dict[str, int], job: PlainJob) -> list[str]:
-        first = job.step("a", label, name="n", body="b", repeatable=True)
-        return [first, job.step_at_most_once("b", label, name="n", body="b", repeatable=False)]
+        return [job.step("a", label, "n", attempts=3), job.step_at_most_once("b", partial(label, attempts=7, body="b"), "n")]
 
     async def other(params: dict[str, int], job: Job) -> list[str]:
-        first = await job.step("a", label, name="n", body="b", repeatable=True)
-        return [first, await job.step_at_most_once("b", label, name="n", body="b", repeatable=False)]
+        first = await job.step("a", label, "n", attempts=3)
+        return [first, await job.step_at_most_once("b", partial(label, attempts=7, body="b"), "n")]
 
-    assert testing.run(Fleet().job("shop.test.v1")(plain), {}).output == ["n b True", "n b False"]
-    assert testing.run(Fleet().job("shop.test.v1")(other), {}).output == ["n b True", "n b False"]
+    def wrong(params: dict[str, int], job: PlainJob) -> str:
+        return job.step("a", label, "n", cents=7)  # type: ignore[call-arg]
+
+    assert testing.run(Fleet().job("shop.test.v1")(plain), {}).output == ["n 0 none", "n 7 b"]
+    assert testing.run(Fleet().job("shop.test.v1")(other), {}).output == ["n 0 none", "n 7 b"]
+    assert "functools.partial(body, cents=...)" in str(testing.run(Fleet().job("shop.test.v1")(wrong), {}).error)
 
 
 def test_a_step_needs_only_the_return_annotation_of_its_body() -> None:
@@ -181,17 +185,27 @@ def test_a_step_needs_only_the_return_annotation_of_its_body() -> None:
 async def mistakes_that_mypy_must_find(job: Job, plain: PlainJob) -> None:
     """This never runs. `mypy --strict` fails if a line that it is told to ignore has no such error."""
 
-    def charge(*, cents: int) -> int:
+    def charge(cents: int) -> int:
         return cents
 
-    async def charge_async(*, cents: int) -> int:
+    async def charge_async(cents: int) -> int:
         return cents
 
-    plain.step("a", charge, cents="7")  # type: ignore[arg-type]
-    plain.step("a", charge, cents=7, repeatable=False)  # type: ignore[call-arg]
-    plain.step_at_most_once("a", charge)  # type: ignore[call-arg]
-    await job.step("a", charge_async, cents="7")  # type: ignore[call-overload]
-    await job.step_at_most_once("a", charge, cent=7)  # type: ignore[call-overload]
+    def refund(payment: str) -> None: ...
+
+    plain.step("a", charge, "7")  # type: ignore[arg-type]
+    plain.step("a", charge, 7, repeatable=False)  # type: ignore[call-arg]
+    plain.step("a", charge, 7, attempts="5")  # type: ignore[arg-type]
+    plain.step("a", charge, 7, undo=refund)  # type: ignore[misc]
+    plain.step_at_most_once("a", charge)  # type: ignore[arg-type]
+    await job.step("a", charge_async, "7")  # type: ignore[arg-type]
+    await job.step("a", charge_async, 7, undo=Undo(refund))  # type: ignore[misc]
+    await job.step_at_most_once("a", charge, cents=7)  # type: ignore[call-overload]
+    assert_type(await job.step("a", charge_async, 7, undo=charge, attempts=5), int)
+    assert_type(await job.step("a", charge_async, 7, undo=Undo(charge_async, attempts=2)), int)
+    assert_type(await job.step("a", charge, 7, undo=Undo.call(handlers.order, lambda cents: Order(cents))), int)
+    assert_type(await job.all("a", job.step("b", charge, 7), lambda: job.sleep("c", timedelta(1))), tuple[int, None])
+    assert_type(plain.first("a", lambda: plain.call("b", handlers.order, Order(1)), lambda: 7), handlers.Receipt | int)
     await handlers.order("no order", job)  # type: ignore[arg-type]
     await handlers.order(params=Order(1), job=job)
     await handlers.order(order=Order(1), job=job)  # type: ignore[call-arg]
@@ -248,7 +262,7 @@ def test_a_declared_priority_applies_to_every_way_of_sending_unless_it_has_its_o
 
 PATIENT = """
 import os
-from gaia_fleet import Fleet, PlainJob
+from gaia_fleet import Undo, Fleet, PlainJob
 
 fleet = Fleet()
 
@@ -271,7 +285,7 @@ def test_a_declared_backoff_applies_to_the_jobs_of_any_sender_unless_they_have_t
 
 SCHEDULED = """
 import os
-from gaia_fleet import Fleet, PlainJob, Schedule
+from gaia_fleet import Undo, Fleet, PlainJob, Schedule
 
 fleet = Fleet()
 
@@ -382,7 +396,7 @@ DJANGO_TEST = """
 import django.test, pytest
 from django.db import connection, transaction
 from django.contrib.contenttypes.models import ContentType
-from gaia_fleet import Fleet, Job, PlainJob, testing
+from gaia_fleet import Undo, Fleet, Job, PlainJob, testing
 
 fleet = Fleet()
 

@@ -1,15 +1,17 @@
-"""What a handler sees of at-most-once steps, caught errors, cancelled waits and time limits. These tests need no servers."""
+"""What a handler sees of at-most-once steps, failed steps, winding down and refused forms. These tests need no servers."""
 
 import asyncio
+import logging
 import threading
 from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import timedelta
 from typing import Any
 
 import pytest
 
-from gaia_fleet import Cancelled, Failure, Fleet, Job, PlainJob, StepError, runner, testing
+from gaia_fleet import Busy, Failure, Fleet, Job, PlainJob, Snooze, StepFailed, Suspended, runner, strays, testing
 from gaia_fleet.attempt import Attempt, Outcome
 
 Handler = Callable[[Job], Awaitable[Any]]
@@ -92,136 +94,211 @@ def local_error() -> Exception:
 
 
 @pytest.mark.parametrize(
-    ("error", "again"),
+    ("error", "code", "runs"),
     [
-        (DECLINED, ["Failure", "declined"]),
-        (RefusedError("no", code="refused"), ["RefusedError", "refused"]),
-        (ConnectionError("no"), ["ConnectionError", None]),
-        (local_error(), ["StepError", "step.failed"]),
+        (DECLINED, "declined", 1),
+        (RefusedError("no", code="refused"), "refused", 3),
+        (ConnectionError("no"), "ConnectionError", 3),
+        (local_error(), "LocalError", 3),
+        (ExceptionGroup("tasks", [DECLINED]), "declined", 1),
     ],
 )
-def test_a_caught_error_comes_again_without_the_body(error: Exception, again: list[str | None]) -> None:
-    runs: list[int] = []
+def test_a_failed_step_has_the_same_error_at_first_and_in_each_replay(error: Exception, code: str, runs: int) -> None:
+    seen: list[object] = []
+    tries: list[int] = []
 
     def first() -> None:
-        runs.append(1)
+        tries.append(1)
         raise error
 
-    def handler(params: dict[str, Any], job: PlainJob) -> Any:
+    def handler(params: dict[str, Any], job: PlainJob) -> None:
         try:
-            job.step("first", first)
-        except Exception as caught:
-            job.step("second", int)
-            return [type(caught).__name__, getattr(caught, "code", None)]
+            job.step("first", first, attempts=3)
+        except StepFailed as failure:
+            seen.append((type(failure), failure.step, failure.code, failure.message, failure.__cause__))
+        job.sleep("pause", timedelta(1))
 
-    assert testing.run(Fleet().job("shop.test.v1")(handler), {}, crash_after_each_step=True).output == again
-    assert runs == [1]
+    assert testing.run(Fleet().job("shop.test.v1", attempts=1)(handler), {}).state == "succeeded"
+    assert (seen, len(tries)) == ([(StepFailed, "first", code, "no", None)] * 2, runs)
 
 
-@pytest.mark.parametrize("is_replayed", [False, True])
 @pytest.mark.parametrize("is_same", [False, True])
-def test_a_failure_names_its_step_only_if_it_is_the_error_of_that_step(is_same: bool, is_replayed: bool) -> None:
-    async def ship() -> None:
-        raise Failure("no", kind="permanent")
-
+def test_a_failure_names_its_step_only_if_it_is_the_error_of_that_step(is_same: bool) -> None:
     async def handler(job: Job) -> None:
         try:
-            await job.step("ship", ship)
-        except Failure as error:
-            await job.step("refund", int)
+            await job.step("ship", int)
+        except StepFailed as error:
             if is_same:
                 raise
-            raise Failure("no", kind="permanent") from error
+            raise DECLINED from error
 
-    recorded = {"kind": "step", "state": "failed", "error": {"kind": "permanent", "code": "error", "message": "no"}}
-    outcome = attempt(handler, lambda _: {"state": "succeeded", "output": 0}, steps={"ship": recorded} if is_replayed else {})
-    assert (outcome.members["message"], outcome.members.get("step")) == ("no", "ship" if is_same else None)
+    recorded = {"kind": "step", "state": "failed", "error": {"kind": "transient", "code": "declined", "message": "no"}}
+    members = attempt(handler, lambda _: None, steps={"ship": recorded}).members
+    assert members == {"kind": "permanent", "code": "declined", "message": "no"} | ({"step": "ship"} if is_same else {})
 
 
-def test_attempts_start_again_with_each_step_and_an_error_that_nobody_has_seen_is_not_caught() -> None:
-    failed: set[int] = set()
+def raising(error: BaseException) -> Callable[[], None]:
+    def body() -> None:
+        raise error
 
-    def flaky(number: int) -> None:
-        if number not in failed:
-            failed.add(number)
-            raise ConnectionError
+    return body
+
+
+@pytest.mark.parametrize("reaction", ["return", "raise", "step"])
+@pytest.mark.parametrize(
+    ("error", "answer", "actions", "ending"),
+    [
+        (Failure("later"), "retrying", ["start", "fail"], ("fail", "transient", "pay")),
+        (KeyError(), "started", ["start", "fail"], ("fail", "unsafe", "pay")),
+        (Snooze(timedelta(1)), "", ["start", "forget"], ("snooze", None, None)),
+        (Busy("later", {"limit": "bank"}), "", ["start", "forget"], ("snooze", None, None)),
+        (Failure("later", kind="throttled"), "", ["start", "forget"], ("fail", "throttled", None)),
+    ],
+)
+def test_no_handler_changes_the_ending_of_a_step_that_must_run_again(
+    error: Exception, answer: str, actions: list[str], ending: tuple[object, ...], reaction: str
+) -> None:
+    written: list[str] = []
+
+    def request(body: dict[str, Any]) -> Any:
+        written.append(body["action"])
+        return {"state": answer if body["action"] == "fail" else "started"}
 
     async def handler(job: Job) -> None:
-        task = asyncio.create_task(job.step("beside", flaky, -1))
-        await asyncio.wait([task])
-        await job.step("other", int)
-        await task
-        for number in range(12):
-            await job.step(f"step-{number}", flaky, number)
+        with suppress(BaseException):
+            await job.step_at_most_once("pay", raising(error))
+        if reaction == "raise":
+            raise DECLINED
+        if reaction == "step":
+            await job.step("other", int)
 
-    assert testing.run(declare(handler), {}).state == "succeeded"
+    outcome = attempt(handler, request)
+    assert ((outcome.verb, outcome.members.get("kind"), outcome.members.get("step")), written) == (ending, actions)
 
 
-def test_a_cancelled_wait_lets_the_handler_undo_its_steps() -> None:
-    keys: list[str] = []
+def test_the_retry_of_a_nested_step_is_no_failure_of_the_outer_one() -> None:
+    written: list[dict[str, Any]] = []
+
+    def request(body: dict[str, Any]) -> Any:
+        written.append(body)
+        return {"state": "retrying"}
 
     async def handler(job: Job) -> None:
-        try:
-            await job.signal("approved")
-        except Cancelled:
-            await job.step("refund", keys.extend, [job.step_key("refund"), job.step_key("label")])
-            raise
+        async def outer() -> None:
+            with suppress(BaseException):
+                await job.step("inner", raising(KeyError()), attempts=4, backoff="fixed 5s")
 
-    steps = {"approved": {"kind": "signal", "state": "cancelled", "error": {"code": "cancelled", "message": "stop"}}}
-    claim = {"steps": steps, "idempotency_key": "shop/k~2", "step_keys": {"label": "shop/k~2/label~3"}}
-    outcome = attempt(handler, lambda _: {"state": "succeeded"}, **claim)
-    assert outcome == Outcome("fail", {"kind": "permanent", "code": "cancelled", "message": "stop"})
-    assert keys == ["shop/k~2/refund", "shop/k~2/label~3"]
+        await job.step("outer", outer)
+
+    assert attempt(handler, request).members["step"] == "inner"
+    [only] = written
+    assert (
+        only.items() >= {"name": "inner", "within": "outer", "attempts": 4, "backoff": "fixed 5s", "had_no_effect": False}.items()
+    )
 
 
 @pytest.mark.parametrize("together", [in_group, asyncio.gather])
-@pytest.mark.parametrize(("last", "expected"), [("step", "cancelled"), ("failure", "declined"), ("call", "suspend")])
-def test_each_branch_undoes_its_steps_and_its_failure_or_its_call_wins(together: Any, last: str, expected: str) -> None:
-    written: list[str] = []
-
-    def request(body: dict[str, Any]) -> Any:
-        written.append(body["name"])
-        return {"state": {"start": "started", "call": "waiting"}.get(body["action"], "succeeded")}
-
-    async def slow(job: Job) -> None:
-        for number in range(20):
-            await job.step(f"book-{number}", list)
-        try:
-            await job.signal("b")
-        except Cancelled:
-            await job.step_at_most_once("prepare", asyncio.sleep, 0)
-            await job.step("unbook", asyncio.sleep, 0)
-            if last == "failure":
-                raise DECLINED from None
-            if last == "call":
-                await job.call("last", Fleet().type("shop.child.v1"), {})
-            raise
+def test_a_step_that_must_run_again_lets_the_step_beside_it_end(together: Any) -> None:
+    runs: list[str] = []
 
     async def handler(job: Job) -> None:
-        await together(job.signal("a"), slow(job))
+        has_failed = asyncio.Event()
 
-    steps: dict[str, Any] = {f"book-{number}": {"kind": "step", "state": "succeeded", "output": []} for number in range(20)}
-    steps |= {name: {"kind": "signal", "state": "cancelled", "error": {"message": "stop"}} for name in "ab"}
-    outcome = attempt(handler, request, steps=steps)
-    assert (outcome.members.get("code", outcome.verb), written[:3]) == (expected, ["prepare", "prepare", "unbook"])
+        async def slow() -> None:
+            runs.append("slow")
+            await has_failed.wait()
+            await asyncio.to_thread(int)
+
+        async def flaky() -> None:
+            runs.append("flaky")
+            has_failed.set()
+            if job.token == 1:
+                raise ConnectionError
+
+        await together(job.step("slow", slow), job.step("flaky", flaky))
+
+    assert (testing.run(declare(handler), {}).state, runs) == ("succeeded", ["slow", "flaky", "flaky"])
 
 
-def test_the_error_of_a_wait_is_caught_when_its_own_task_goes_on_and_not_when_a_sibling_does() -> None:
-    written: list[str] = []
-
-    def request(body: dict[str, Any]) -> Any:
-        written.append(f"{body['action']} {body['name']}")
-        return {"state": "succeeded" if body["action"] == "record" else "timed-out", "output": 0}
+def test_a_handler_that_awaits_a_parked_task_for_ever_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(strays, "PATIENCE_SECONDS", 0)
 
     async def handler(job: Job) -> None:
-        with suppress(StepError):
-            await job.signal("a")
-        await asyncio.create_task(job.step("sibling", int))
-        await job.step("next", int)
-        await job.signal("a")
+        tasks.append(asyncio.create_task(job.step("flaky", raising(KeyError()))))
+        await asyncio.Event().wait()
 
-    assert attempt(handler, request).members["code"] == "step.repeated"
-    assert written == ["signal a", "record sibling", "fail a", "record next"]
+    tasks: list[asyncio.Task[None]] = []
+    assert attempt(handler, lambda _: {"state": "retrying"}).members["step"] == "flaky"
+    assert isinstance(tasks[0].exception(), Suspended)
+
+
+def undoable(*names: str) -> dict[str, Any]:
+    step = {"kind": "step", "state": "succeeded", "undo": "on-cancel", "guarded": True}
+    return {name: step | {"number": number, "output": name} for number, name in enumerate(names)}
+
+
+def test_a_replay_that_winds_down_runs_only_the_outstanding_undos_with_their_own_keys() -> None:
+    events: list[str] = []
+
+    async def handler(job: Job) -> None:
+        await job.enqueue([Fleet().type("shop.mail.v1").new({}, key="mail")])
+        for name in "abc":
+            await job.step(name, str, undo=lambda result: events.append(job.step_key(f"undo:{result}")))
+        events.append("after the last undo")
+
+    steps = undoable("b", "a", "c") | {"undo:c": {"kind": "step", "state": "succeeded", "number": 9}}
+    claim = {"steps": steps, "idempotency_key": "shop/k~2", "step_keys": {"undo:a": "shop/k/undo:a~3"}, "undo_reason": "stop"}
+    outcome = attempt(handler, lambda body: {"state": "running" if body["action"] == "start" else "succeeded"}, **claim)
+    assert outcome == Outcome("fail", {"kind": "permanent", "code": "cancelled", "message": "stop"})
+    assert events == ["shop/k/undo:a~3", "shop/k/undo:b"]
+
+
+@pytest.mark.parametrize(
+    ("error", "code", "undone"), [(ConnectionError(), "ConnectionError", []), (DECLINED, "cancelled", ["a"])]
+)
+def test_only_a_transient_error_makes_the_replay_begin_again(error: Exception, code: str, undone: list[str]) -> None:
+    events: list[str] = []
+
+    async def handler(job: Job) -> None:
+        await job.step("a", str, undo=events.append)
+        raise error
+
+    outcome = attempt(handler, lambda _: {"state": "succeeded"}, steps=undoable("a", "b"), undo_reason="stop")
+    assert (outcome.members["code"], events) == (code, undone)
+
+
+@pytest.mark.parametrize("together", [in_group, asyncio.gather])
+def test_a_replay_that_winds_down_finds_the_undos_of_other_tasks(together: Any) -> None:
+    events: list[str] = []
+
+    async def handler(job: Job) -> None:
+        async def slow() -> None:
+            await asyncio.to_thread(int)
+            await job.step("book", str, undo=events.append)
+
+        await together(job.signal("never"), slow())
+
+    outcome = attempt(handler, lambda _: {"state": "succeeded"}, steps=undoable("book"), undo_reason="stop")
+    assert (outcome.members["code"], events) == ("cancelled", ["book"])
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"attempts": 0}, "from 1 to 1000"),
+        ({"backoff": "fixed 5"}, "fixed 5s"),
+        ({"backoff": "fixed 2d"}, "at most a day"),
+        ({"undo": 7}, "must be a function"),
+        ({"undo": lambda: None}, "one argument"),
+        ({"formerly": "undo:a"}, "must not begin"),
+    ],
+)
+def test_a_wrong_option_is_refused_before_the_body_runs(options: dict[str, Any], text: str) -> None:
+    async def handler(job: Job) -> None:
+        await job.step("a", pytest.fail, **options)
+
+    members = attempt(handler, lambda _: None).members
+    assert (members["code"], text in members["message"]) == ("step.invalid", True)
 
 
 async def limited(wait: Awaitable[Any]) -> Any:
@@ -233,55 +310,123 @@ async def gathered(wait: Awaitable[Any]) -> Any:
     return await asyncio.gather(wait)
 
 
-async def first_of(*waits: Any, timeout: float | None = None) -> Any:
-    done, _ = await asyncio.wait(map(asyncio.create_task, waits), timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+async def first_of(*waits: Any) -> Any:
+    done, _ = await asyncio.wait(map(asyncio.create_task, waits), return_when=asyncio.FIRST_COMPLETED)
     return done.pop().result()
 
 
 @pytest.mark.parametrize(
     "wrap",
     [
-        lambda wait: asyncio.wait_for(wait, 60),
-        lambda wait: asyncio.wait_for(gathered(wait), 60),
-        limited,
-        lambda wait: limited(gathered(wait)),
-        lambda wait: limited(in_group(wait)),
-        lambda wait: first_of(wait, timeout=60),
-        lambda wait: first_of(gathered(wait), asyncio.sleep(60)),
+        lambda job, wait: asyncio.wait_for(wait, 60),
+        lambda job, wait: limited(wait),
+        lambda job, wait: limited(job.all("all", wait)),
+        lambda job, wait: job.all("all", limited(wait)),
+        lambda job, wait: job.all("all", gathered(wait)),
+        lambda job, wait: gathered(wait),
+        lambda job, wait: gathered(job.first("first", wait)),
+        lambda job, wait: in_group(wait),
+        lambda job, wait: first_of(wait, asyncio.sleep(60)),
     ],
 )
 @pytest.mark.parametrize("kind", ["signal", "sleep", "call"])
-def test_a_time_limit_around_a_wait_is_refused_before_the_wait_is_written(wrap: Any, kind: str) -> None:
+def test_a_wait_in_another_task_or_under_a_timeout_ends_the_attempt_before_it_is_written(wrap: Any, kind: str) -> None:
     async def handler(job: Job) -> None:
         arguments: Any = {"signal": [], "sleep": [timedelta(1)], "call": [Fleet().type("shop.child.v1"), {}]}[kind]
-        await wrap(getattr(job, kind)("wait", *arguments))
+        with suppress(BaseException):
+            await wrap(job, getattr(job, kind)("wait", *arguments))
+        await job.step("next", pytest.fail)
 
     written: list[Any] = []
     members = attempt(handler, written.append).members
-    assert (members["kind"], members["code"], "within=" in members["message"], written) == ("permanent", "step.invalid", True, [])
+    assert (members["kind"], members["code"], written) == ("permanent", "step.invalid", [])
+    assert "job.first" in members["message"]
 
 
-def test_a_time_limit_around_something_else_is_allowed() -> None:
-    async def heartbeat() -> None:
-        while True:
-            await asyncio.sleep(60)
+async def idle(*_: object) -> None:
+    await asyncio.Event().wait()
 
-    async def handler(job: Job) -> Any:
-        others = [asyncio.create_task(limited(asyncio.sleep(60))), asyncio.create_task(heartbeat())]
-        await asyncio.wait_for(job.step("first", int), 60)
-        async with asyncio.TaskGroup() as group:
-            group.create_task(job.signal("a"))
-            await limited(job.step("second", int))
+
+class Helper:
+    def __init__(self, job: Job) -> None:
+        self.things = {"jobs": [job]}
+
+    async def run(self) -> None:
+        await idle()
+
+
+@pytest.mark.parametrize(
+    ("make", "is_refused"),
+    [
+        (lambda job: idle(job), True),
+        (lambda job: idle(lambda: job), True),
+        (lambda job: Helper(job).run(), True),
+        (lambda job: asyncio.wait_for(idle(job), 60), True),
+        (lambda job: idle(job.id), False),
+        (lambda job: limited(asyncio.sleep(60)), False),
+        (lambda job: idle(logging.makeLogRecord({"job": job})), False),  # We do not look into the objects of a library.
+    ],
+)
+@pytest.mark.parametrize("in_branch", [False, True])
+def test_a_wait_beside_a_live_task_is_refused_if_that_task_can_reach_the_job(
+    make: Any, is_refused: bool, in_branch: bool
+) -> None:
+    async def handler(job: Job) -> None:
+        task = asyncio.create_task(make(job))
+        await asyncio.sleep(0)
         try:
-            return await first_of(job.signal("b"), heartbeat())
-        except StepError as error:
-            return error.code
+            await (job.all("all", job.signal("a")) if in_branch else job.signal("a"))
         finally:
-            for other in others:
-                other.cancel()
+            task.cancel()
 
-    answer = {"state": "succeeded", "output": 7}
-    assert attempt(handler, lambda _: answer) == Outcome("complete", {"output": 7})
+    outcome = attempt(handler, lambda _: {"state": "waiting"})
+    assert outcome.members.get("code", outcome.verb) == ("step.invalid" if is_refused else "suspend")
+
+
+def test_a_wait_is_allowed_beside_the_tasks_of_a_body_or_of_another_branch() -> None:
+    tasks: list[asyncio.Task[None]] = []
+
+    async def handler(job: Job) -> None:
+        async def connect() -> None:
+            tasks.append(asyncio.create_task(idle(job)))
+
+        async def both() -> None:
+            await asyncio.gather(job.step("a", int), asyncio.to_thread(job.check))
+
+        await asyncio.wait_for(job.step("connect", connect), 60)
+        await job.all("all", both, job.signal("go"))
+
+    assert (
+        attempt(
+            handler, lambda body: {"state": "waiting" if "signal" in body else "succeeded", "output": body.get("output")}
+        ).verb
+        == "suspend"
+    )
+
+
+@pytest.mark.parametrize("how", ["thread", "pool", "in-pool", "idle-pool", "stranger"])
+def test_a_plain_handler_cannot_wait_in_or_beside_a_thread_that_uses_the_job(how: str) -> None:
+    def handler(params: dict[str, Any], job: PlainJob) -> None:
+        gate = threading.Event()
+        with ThreadPoolExecutor() as pool:
+            try:
+                match how:
+                    case "thread":
+                        threading.Thread(target=lambda: gate.wait() and job.id).start()
+                    case "pool":
+                        pool.submit(lambda: gate.wait() and job.id)
+                    case "in-pool":
+                        pool.submit(job.signal, "other").result()
+                    case "idle-pool":
+                        pool.submit(lambda: job.step("a", int)).result()
+                    case "stranger":
+                        pool.submit(gate.wait)
+                job.signal("go")
+            finally:
+                gate.set()
+
+    error = testing.run(Fleet().job("shop.test.v1")(handler), {}).error
+    assert error and error.code == ("waiting" if how in ("idle-pool", "stranger") else "step.invalid")
 
 
 def test_a_step_can_return_what_a_job_can(monkeypatch: pytest.MonkeyPatch) -> None:

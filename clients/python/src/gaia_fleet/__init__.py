@@ -18,11 +18,14 @@ One attempt
     runner       runs a handler, and yields its outcome
     attempt      the state of one run of a handler
     job          what a handler can do: steps, waits, children, locks
-    steps        the rules of steps and waits
-    branches     runs the tasks of an async handler to their end
+    declarations the options of a step, and its undo
+    steps        the rules of steps and waits, and of winding down
+    record       what earlier attempts have recorded
+    branches     which branches run, and why the others have parked
+    groups       `all` and `first`
+    runtimes     threads for a plain handler, and tasks for an async one
     threads      the threads for the blocking code of async handlers
-    caught       the error of a step, as later attempts get it again
-    timeouts     finds a time limit of asyncio around a wait
+    strays       finds the tasks, threads and time limits that a wait would drop
 
 The worker: supervisor ──▶ fork server ──▶ children
     command      the program `gaia-fleet`, whose process is the supervisor
@@ -35,11 +38,14 @@ The worker: supervisor ──▶ fork server ──▶ children
 
 Optional
     testing      runs handlers without servers
+    simulation   the steps of a job in those tests
+    replays      checks new code against the record of a real job
     recording    collects what a test sends
     django       an app for Django
 """
 
 from .attempt import JobFacts
+from .declarations import StepOptions, Undo
 from .errors import (
     Busy,
     CallFailed,
@@ -50,6 +56,7 @@ from .errors import (
     SignalTimedOut,
     Snooze,
     StepError,
+    StepFailed,
     Stopped,
     Suspended,
 )
@@ -63,5 +70,6 @@ __version__ = "0.1.0"
 __all__ = [
     "Busy", "CallFailed", "Cancelled", "CommandName", "CredentialName", "Failure", "Fleet", "FleetError", "Handle", "Hooks",
     "Job", "JobError", "JobFacts", "JobFunction", "JobType", "NewJob", "Options", "PlainJob", "ReadPath", "Run", "Schedule",
-    "SignalTimedOut", "Snooze", "StepError", "Stopped", "Suspended", "Upstream", "WritePath", "always", "on_failure",
+    "SignalTimedOut", "Snooze", "StepError", "StepFailed", "StepOptions", "Stopped", "Suspended", "Undo", "Upstream", "WritePath",
+    "always", "on_failure",
 ]  # fmt: skip

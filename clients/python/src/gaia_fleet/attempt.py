@@ -11,11 +11,11 @@ from datetime import timedelta
 from functools import partial
 from typing import Any, Literal
 
-from . import caught
 from .connection import in_thread, log, to_json
 from .enqueued import EnqueuedJobs
 from .errors import Busy, Cancelled, Failure, FleetError, Snooze, StepError, Stopped, Suspended
 from .options import milliseconds
+from .record import Record
 
 Reason = Literal["cancelled", "timeout", "deadline", "handed-back", "lost"]
 Request = Callable[["Attempt", str, dict[str, Any], int], Any]
@@ -38,6 +38,7 @@ class Definition:
     repeatable: bool
     timeout: timedelta
     description: dict[str, Any]
+    undo_on_failure: bool = False
 
 
 @dataclass(frozen=True)
@@ -48,7 +49,41 @@ class Outcome:
 
 
 def failed(kind: str, code: str, message: str, **members: Any) -> Outcome:
-    return Outcome("fail", {"kind": caught.text(kind), "code": caught.text(code), "message": message[:2000], **members})
+    return Outcome("fail", {"kind": text(kind), "code": text(code), "message": message[:2000], **members})
+
+
+def text(value: object) -> str:
+    """The value comes from a handler, so it can have any type, and its `__str__` can fail."""
+    try:
+        return value if isinstance(value, str) else str(value)
+    except Exception:
+        return f"<unprintable {type(value).__name__}>"
+
+
+def describe(error: BaseException) -> tuple[str, str, str]:
+    """The kind, the code and the message of an error."""
+    kind = error.kind if isinstance(error, Failure) else "permanent" if isinstance(error, StepError) else "transient"
+    return kind, error.code if isinstance(error, Failure | StepError) else type(error).__name__, text(error) or "no message"
+
+
+def is_postponement(error: BaseException) -> bool:
+    """Whether the error only says that the work must be done later."""
+    return isinstance(error, Snooze | Busy) or (isinstance(error, Failure) and error.kind == "throttled")
+
+
+def cause_of(error: BaseException) -> BaseException:
+    """Picks the error that counts from those of a task group: an unsafe one, any other failure, a wait, or the cancellation."""
+    if not isinstance(error, BaseExceptionGroup):
+        return error
+    return min(
+        map(cause_of, error.exceptions),
+        key=lambda one: (
+            getattr(one, "kind", "") != "unsafe",
+            isinstance(one, Cancelled),
+            isinstance(one, Suspended),
+            isinstance(one, Failure | Snooze),
+        ),
+    )
 
 
 class Attempt:
@@ -56,10 +91,10 @@ class Attempt:
         self.claim, self.definition, self.draining, self._request = claim, definition, draining, request
         self.identity = {"id": claim["id"], "token": claim["token"]}
         self.stopped: futures.Future[Reason] = futures.Future()
-        self.is_suspended = self.has_ended = False
+        self.has_ended = False
+        self.record = Record(claim["steps"])
         self.grace_seconds = 2.0  # How long a handler that must stop still waits for the record of a step.
         self.error: BaseException | None = None
-        self.step_errors: dict[str, BaseException] = {}  # The last error that each step has raised, oldest first.
         self.progress: dict[str, Any] = {}
         self._lock = threading.Lock()
         self._enqueued: EnqueuedJobs | None = None
@@ -118,16 +153,13 @@ class Attempt:
     def outcome_of(self, error: BaseException) -> Outcome:
         """Decides as a Swift worker does. The server adds the rules for cancelled jobs and for at-most-once steps."""
         reason = self.stopped.result() if self.stopped.done() else None
-        message = caught.text(error) or "no message"
-        code = error.code if isinstance(error, Failure | StepError) else type(error).__name__
+        kind, code, message = describe(error)
         if isinstance(error, Snooze):
             return Outcome("snooze", {"for_ms": _pause_ms(error.duration)})
         if error.kind == "unsafe" if isinstance(error, Failure) else not self.definition.repeatable:
             return failed("unsafe", code, message)
         if reason == "deadline":
             return failed("permanent", "deadline", "the job did not finish before its deadline")
-        if isinstance(error, Suspended):
-            return Outcome("suspend", {})
         if reason == "timeout":
             return failed("transient", "timeout", f"the attempt took longer than {self.definition.timeout} and was stopped")
         if reason:
@@ -136,12 +168,9 @@ class Attempt:
             return failed("permanent", error.code, error.reason, **self.enqueued_on)
         if isinstance(error, Busy):
             return Outcome("snooze", error.snooze)
-        steps = [name for name, raised in list(self.step_errors.items()) if raised is error]
-        origin = {"step": steps[-1]} if steps else {}
-        if isinstance(error, Failure):
-            pause = {} if error.retry_after is None else {"retry_after_ms": _pause_ms(error.retry_after)}
-            return failed(error.kind, code, message, **pause, **origin)
-        return failed("permanent" if isinstance(error, StepError) else "transient", code, message, **origin)
+        if isinstance(error, Failure) and error.retry_after is not None:
+            return failed(kind, code, message, retry_after_ms=_pause_ms(error.retry_after))
+        return failed(kind, code, message, **({"step": error.step} if isinstance(error, StepError) and error.step else {}))
 
     def add_line(self, level: str, text: str, at: float) -> None:
         text = text.encode(errors="replace")[:LOG_LINE_BYTES_MAX].decode(errors="ignore")
@@ -167,7 +196,7 @@ class JobFacts:
         self.id: str = attempt.claim["id"]
         """SUBSYSTEM/KEY."""
         self.idempotency_key: str = attempt.claim["idempotency_key"]
-        """Pass it to the services that you call, so that they can drop repeats. It is `id`, until a retry changes the payload."""
+        """Pass it to the services that you call, so that they can drop repeats. It is `id`, unless a refused job is corrected."""
         self.type: str = attempt.claim["type"]
         self.key: str = attempt.claim["key"]
         self.token: int = attempt.claim["token"]
@@ -176,9 +205,17 @@ class JobFacts:
         self.subject: str | None = attempt.claim.get("subject")
         self.run: str | None = attempt.claim.get("run")
 
-    def step_key(self, name: str) -> str:
-        """The idempotency key of a step. It changes if an operator repeats the step, or changes the payload."""
-        return str(self._attempt.claim["step_keys"].get(name, f"{self.idempotency_key}/{name}"))
+    def step_key(self, name: str, *, formerly: str | None = None) -> str:
+        """The idempotency key of a step, or of its undo as `undo:NAME`.
+
+        It changes if the step is repeated or was undone, or if it was refused for good and a retry changes the payload.
+        A renamed step keeps its key. If you ask for that before the step begins, give its former name here too.
+        """
+        record = self._attempt.record
+        if formerly is None:
+            record.early_keys.add(name)
+        name = record.former_names.get(name) or record.resolve(name, formerly)
+        return str(self._attempt.claim["step_keys"].get(name, f"{self.id}/{name}"))
 
     def check(self) -> None:
         """Raises Stopped if the handler must stop. Call it in long computations."""

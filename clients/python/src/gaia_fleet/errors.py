@@ -61,10 +61,18 @@ class StepError(Exception):
     """A step or another request of a handler cannot succeed. Unless you catch this, the job is discarded."""
 
     code = "error"  # For a subclass that does not call this `__init__`.
+    step: str | None = None
+    """The step or wait that has this error as its recorded end."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)
-        self.code = code
+        self.code, self.message = code, message
+
+
+class StepFailed(StepError):
+    """The body of a step has failed for good. `code` and `message` are those of its error, at first and in each replay."""
+
+    step: str
 
 
 class SignalTimedOut(StepError):
@@ -85,11 +93,11 @@ class Busy(Exception):
 
 # These are not an Exception, so that `except Exception` in a handler lets them pass.
 class Suspended(BaseException):
-    """A wait is not over, so the attempt ends. Let this pass."""
+    """The branch cannot go on now: a wait is not over, a step must run again, or its group has stopped. Let this pass."""
 
 
 class Cancelled(BaseException):
-    """A wait raises this if the job was cancelled while it waited. You can catch it, and undo your work in further steps."""
+    """The job winds down, and the handler is replayed only to find its undos. No new step can run. Let this pass."""
 
     code = "cancelled"
 

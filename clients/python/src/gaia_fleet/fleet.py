@@ -82,12 +82,14 @@ class Fleet:
         backoff: str | None = None,
         priority: int | None = None,
         schedule: Schedule | None = None,
+        undo_on_failure: bool = False,
     ) -> _Decorator:
         """Makes a function the handler of the type `name`, which is SUBSYSTEM.NAME.vN.
 
         `attempts` defaults to those of the subsystem. `timeout` limits one attempt. If a job is not `repeatable` and its handler
         is interrupted, it waits for an operator. `backoff` applies to all jobs without their own. `priority` is the
         default for the jobs that you send through the result. A worker sets the `schedule` when it starts.
+        With `undo_on_failure`, a job that fails for good undoes its steps at once, and does not keep them for a retry.
         """
         if not isinstance(name, str):
             raise TypeError('give the name of the type, such as @fleet.job("shop.order.v1")')
@@ -99,6 +101,8 @@ class Fleet:
             raise TypeError(f"the schedule of {name} must be a Schedule, such as Schedule('30 2 * * *')")
         if not isinstance(backoff, str | None):
             raise TypeError(f"the backoff of {name} must be a text, such as 'exponential 1s 10m'")
+        if undo_on_failure and not repeatable:
+            raise ValueError(f"{name} cannot undo steps, because it is not repeatable; use step_at_most_once in a repeatable job")
         defaults: Options = {}
         if priority is not None:
             if type(priority) is not int or not -100 <= priority <= 100:
@@ -123,7 +127,9 @@ class Fleet:
             function._wrap(handler)
             if schedule is not None:
                 self._declare_schedule(function._scheduled(schedule, {}))
-            self.definitions[name] = Definition(handler, job is Job, parameters, output, repeatable, timeout, description)
+            self.definitions[name] = Definition(
+                handler, job is Job, parameters, output, repeatable, timeout, description, undo_on_failure
+            )
             return function
 
         return declare

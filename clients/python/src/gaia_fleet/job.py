@@ -1,26 +1,30 @@
 """What a handler can do. A plain handler gets a PlainJob. An async handler gets a Job, which does the same in threads."""
 
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
-from typing import Any, ParamSpec, Protocol, TypeVar, Unpack, cast, overload
+from typing import Any, TypeAlias, TypeVar, TypeVarTuple, Unpack, cast, overload
 
-from . import threads, values
+from . import groups, threads, values
 from .attempt import Attempt, JobFacts
-from .branches import Branches
+from .declarations import Child, StepOptions, Undo
 from .errors import Busy, FleetError, StepError, Stopped
 from .hooks import Hooks, around_send
 from .options import Dependency, NewJob, Options, milliseconds
+from .runtimes import Runtime, Tasks, Threads, finish
 from .steps import Steps
 
-A = ParamSpec("A")
 P = TypeVar("P")
 T = TypeVar("T")
-P_contra = TypeVar("P_contra", contravariant=True)
-T_co = TypeVar("T_co", covariant=True)
+U = TypeVar("U")
+V = TypeVar("V")
+W = TypeVar("W")
+Ts = TypeVarTuple("Ts")
+Undoing: TypeAlias = Callable[[T], object] | Undo[T] | None
+Branch: TypeAlias = Coroutine[Any, Any, T] | Callable[[], Awaitable[T]]
 CHILDREN_PER_REQUEST = 500
 
 
@@ -49,46 +53,116 @@ def _upstream(job: dict[str, Any]) -> Upstream:
     return Upstream(job["id"], job.get("state"), job.get("output"), job.get("error"))
 
 
-class Child(Protocol[P_contra, T_co]):
-    """What `call` needs of a JobType."""
-
-    @property
-    def output(self) -> type[T_co]: ...
-    def document(self, parameters: P_contra, options: Options) -> dict[str, Any]: ...
-
-
 class PlainJob(JobFacts):
     """The job of a plain handler. Its methods raise Stopped when the handler must stop."""
 
-    def __init__(self, attempt: Attempt, hooks: Sequence[Hooks]) -> None:
+    def __init__(self, attempt: Attempt, hooks: Sequence[Hooks], runtime: Runtime | None = None) -> None:
         super().__init__(attempt)
         self._hooks = hooks
-        self._steps = Steps(attempt, hooks)
+        self._steps = Steps(attempt, hooks, runtime or Threads(attempt))
         self._held: set[tuple[str, str]] = set()
 
-    def step(self, name: str, body: Callable[A, T], /, *arguments: A.args, **keywords: A.kwargs) -> T:
+    def step(
+        self, name: str, body: Callable[[*Ts], T], /, *arguments: *Ts, undo: Undoing[T] = None, **options: Unpack[StepOptions]
+    ) -> T:
         """Calls `body` with the arguments, and records its result. Later attempts get that, as the type that `body` declares.
 
-        If `body` raises an error and you go on to another step, later attempts get that error too.
+        Keywords are options of the step. To pass one to `body`, use `functools.partial`.
+        If `body` raises an error, the attempt ends and the step runs again. When it has failed for good, this raises StepFailed.
+        If the job winds down after the step has succeeded, `undo` gets its result.
         """
-        return cast(T, self._steps.run(self, name, partial(body, *arguments, **keywords), repeatable=True))
+        return cast(T, finish(self._steps.step(self, name, partial(body, *arguments), True, undo, options)))
 
-    def step_at_most_once(self, name: str, body: Callable[A, T], /, *arguments: A.args, **keywords: A.kwargs) -> T:
-        """Does what `step` does. But if `body` is interrupted, the job waits for an operator."""
-        return cast(T, self._steps.run(self, name, partial(body, *arguments, **keywords), repeatable=False))
+    def step_at_most_once(
+        self, name: str, body: Callable[[*Ts], T], /, *arguments: *Ts, undo: Undoing[T] = None, **options: Unpack[StepOptions]
+    ) -> T:
+        """Does what `step` does. But if nobody knows whether `body` has had its effect, the job waits for an operator."""
+        return cast(T, finish(self._steps.step(self, name, partial(body, *arguments), False, undo, options)))
 
-    def sleep(self, name: str, duration: timedelta) -> None:
+    def sleep(self, name: str, duration: timedelta, *, formerly: str | None = None, inserted: bool = False) -> None:
         """Ends the attempt, and continues here after `duration`."""
-        self._steps.finish_wait(name, self._steps.ask_sleep(name, duration), Any)
+        finish(self._steps.sleep(name, duration, formerly, inserted))
 
-    def signal(self, name: str, kind: Any = Any, *, within: timedelta | None = None, step: str | None = None) -> Any:
+    def signal(
+        self,
+        name: str,
+        kind: Any = Any,
+        *,
+        within: timedelta | None = None,
+        step: str | None = None,
+        formerly: str | None = None,
+        inserted: bool = False,
+    ) -> Any:
         """Waits for a signal, and returns its payload as a `kind`. To read several of one name, name each `step`."""
-        return self._steps.finish_wait(step or name, self._steps.ask_signal(step or name, name, kind, within), kind)
+        return finish(self._steps.signal(step or name, name, kind, within, formerly, inserted))
 
-    def call(self, name: str, child: Child[P, T], parameters: P, *, key: str | None = None, **options: Unpack[Options]) -> T:
-        """Enqueues a child, and waits for its output."""
-        step = self._steps.ask_call(name, child.document(parameters, options), key)
-        return cast(T, self._steps.finish_wait(name, step, child.output))
+    def call(
+        self,
+        name: str,
+        child: Child[P, T],
+        parameters: P,
+        *,
+        key: str | None = None,
+        undo: Undoing[T] = None,
+        formerly: str | None = None,
+        inserted: bool = False,
+        **options: Unpack[Options],
+    ) -> T:
+        """Enqueues a child with the `options`, and waits for its output."""
+        document = child.document(parameters, options)
+        return cast(T, finish(self._steps.call(name, document, child.output, key, undo, formerly, inserted)))
+
+    @overload
+    def all(self, name: str, a: Callable[[], T], b: Callable[[], U], /, *, formerly: str | None = None) -> tuple[T, U]: ...
+    @overload
+    def all(
+        self, name: str, a: Callable[[], T], b: Callable[[], U], c: Callable[[], V], /, *, formerly: str | None = None
+    ) -> tuple[T, U, V]: ...
+    @overload
+    def all(
+        self,
+        name: str,
+        a: Callable[[], T],
+        b: Callable[[], U],
+        c: Callable[[], V],
+        d: Callable[[], W],
+        /,
+        *,
+        formerly: str | None = None,
+    ) -> tuple[T, U, V, W]: ...
+    @overload
+    def all(self, name: str, /, *branches: Callable[[], T], formerly: str | None = None) -> tuple[T, ...]: ...
+    def all(self, name: str, /, *branches: Any, formerly: str | None = None) -> Any:
+        """Runs each branch in a thread, and returns their results. If one raises an error, the others begin no more steps."""
+        return finish(groups.run_all(self._steps, name, branches, formerly))
+
+    @overload
+    def first(self, name: str, a: Callable[[], T], b: Callable[[], U], /, *, formerly: str | None = None) -> T | U: ...
+    @overload
+    def first(
+        self, name: str, a: Callable[[], T], b: Callable[[], U], c: Callable[[], V], /, *, formerly: str | None = None
+    ) -> T | U | V: ...
+    @overload
+    def first(
+        self,
+        name: str,
+        a: Callable[[], T],
+        b: Callable[[], U],
+        c: Callable[[], V],
+        d: Callable[[], W],
+        /,
+        *,
+        formerly: str | None = None,
+    ) -> T | U | V | W: ...
+    @overload
+    def first(self, name: str, /, *branches: Callable[[], T], formerly: str | None = None) -> T: ...
+    def first(self, name: str, /, *branches: Any, formerly: str | None = None) -> Any:
+        """Each branch begins with a wait. Only the branch whose wait is over first goes on, and this returns its result."""
+        return finish(groups.run_first(self._steps, name, branches, formerly))
+
+    def removed(self, name: str) -> None:
+        """Declares that a deploy has removed this step or wait. Call it where the step was."""
+        finish(self._steps.removed(name))
 
     def enqueue(self, jobs: Sequence[NewJob], *, after: Sequence[Dependency] = (), before: Dependency | None = None) -> list[str]:
         """Enqueues children that wait for `after`, and returns their ids. Give them the same keys in every attempt.
@@ -96,6 +170,8 @@ class PlainJob(JobFacts):
         They start only when this job has succeeded or waits in a step.
         `before` names a job that waits for this one, and must wait for the children too.
         """
+        if self._steps.undo_reason is not None and self._steps.branches.here().step is None:
+            return [job.id for job in jobs]  # This replay only looks for undos.
         order: dict[str, Any] = {"after": list(after)} if after else {}
         if before is not None:
             order |= {"job": before} if isinstance(before, str) else before
@@ -162,9 +238,12 @@ class PlainJob(JobFacts):
         try:
             members = {"name": name, "use": next(self._steps.uses)}
             answer = self._acquire(take, members, within, snooze)
+            locks = self._steps.branches.here().locks
+            locks.append(f"the {take} '{name}'")
             try:
                 yield answer
             finally:
+                locks.remove(f"the {take} '{name}'")
                 with suppress(Stopped):  # Then it ends with the claim, and the work that it has guarded is done.
                     self._attempt.send(give_back, members)
         finally:
@@ -176,64 +255,138 @@ class Job(JobFacts):
 
     def __init__(self, attempt: Attempt, hooks: Sequence[Hooks], start_body: threads.Start) -> None:
         super().__init__(attempt)
-        self._plain = PlainJob(attempt, hooks)
+        self._tasks = Tasks(attempt, start_body)
+        self._plain = PlainJob(attempt, hooks, self._tasks)
         self._steps = self._plain._steps
-        self._branches = Branches(attempt, self._steps, start_body)
 
     @overload
-    async def step(self, name: str, body: Callable[A, Awaitable[T]], /, *arguments: A.args, **keywords: A.kwargs) -> T: ...
+    async def step(
+        self,
+        name: str,
+        body: Callable[[*Ts], Awaitable[T]],
+        /,
+        *arguments: *Ts,
+        undo: Undoing[T] = None,
+        **options: Unpack[StepOptions],
+    ) -> T: ...
     @overload
-    async def step(self, name: str, body: Callable[A, T], /, *arguments: A.args, **keywords: A.kwargs) -> T: ...
-    async def step(self, name: str, body: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Any:
-        """A plain `body` runs in a thread."""
-        return await self._branches.step(self, name, partial(body, *arguments, **keywords), repeatable=True)
+    async def step(
+        self, name: str, body: Callable[[*Ts], T], /, *arguments: *Ts, undo: Undoing[T] = None, **options: Unpack[StepOptions]
+    ) -> T: ...
+    async def step(
+        self, name: str, body: Callable[[*Ts], Any], /, *arguments: *Ts, undo: Any = None, **options: Unpack[StepOptions]
+    ) -> Any:
+        """A plain `body` runs in a thread. Once a step with an undo has begun, a cancellation of its task waits for its end."""
+        return await self._steps.step(self, name, partial(body, *arguments), True, undo, options)
 
     @overload
     async def step_at_most_once(
-        self, name: str, body: Callable[A, Awaitable[T]], /, *arguments: A.args, **keywords: A.kwargs
+        self,
+        name: str,
+        body: Callable[[*Ts], Awaitable[T]],
+        /,
+        *arguments: *Ts,
+        undo: Undoing[T] = None,
+        **options: Unpack[StepOptions],
     ) -> T: ...
     @overload
-    async def step_at_most_once(self, name: str, body: Callable[A, T], /, *arguments: A.args, **keywords: A.kwargs) -> T: ...
-    async def step_at_most_once(self, name: str, body: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Any:
+    async def step_at_most_once(
+        self, name: str, body: Callable[[*Ts], T], /, *arguments: *Ts, undo: Undoing[T] = None, **options: Unpack[StepOptions]
+    ) -> T: ...
+    async def step_at_most_once(
+        self, name: str, body: Callable[[*Ts], Any], /, *arguments: *Ts, undo: Any = None, **options: Unpack[StepOptions]
+    ) -> Any:
         """Once this step has begun, a cancellation of its task waits for its end."""
-        return await self._branches.step(self, name, partial(body, *arguments, **keywords), repeatable=False)
+        return await self._steps.step(self, name, partial(body, *arguments), False, undo, options)
 
-    async def sleep(self, name: str, duration: timedelta) -> None:
-        await self._branches.wait(name, Any, partial(self._steps.ask_sleep, name, duration))
+    async def sleep(self, name: str, duration: timedelta, *, formerly: str | None = None, inserted: bool = False) -> None:
+        await self._steps.sleep(name, duration, formerly, inserted)
 
-    async def signal(self, name: str, kind: Any = Any, *, within: timedelta | None = None, step: str | None = None) -> Any:
-        return await self._branches.wait(step or name, kind, partial(self._steps.ask_signal, step or name, name, kind, within))
+    async def signal(
+        self,
+        name: str,
+        kind: Any = Any,
+        *,
+        within: timedelta | None = None,
+        step: str | None = None,
+        formerly: str | None = None,
+        inserted: bool = False,
+    ) -> Any:
+        return await self._steps.signal(step or name, name, kind, within, formerly, inserted)
 
     async def call(
-        self, name: str, child: Child[P, T], parameters: P, *, key: str | None = None, **options: Unpack[Options]
+        self,
+        name: str,
+        child: Child[P, T],
+        parameters: P,
+        *,
+        key: str | None = None,
+        undo: Undoing[T] = None,
+        formerly: str | None = None,
+        inserted: bool = False,
+        **options: Unpack[Options],
     ) -> T:
-        ask = partial(self._steps.ask_call, name, child.document(parameters, options), key)
-        return cast(T, await self._branches.wait(name, child.output, ask))
+        document = child.document(parameters, options)
+        return cast(T, await self._steps.call(name, document, child.output, key, undo, formerly, inserted))
+
+    @overload
+    async def all(self, name: str, a: Branch[T], b: Branch[U], /, *, formerly: str | None = None) -> tuple[T, U]: ...
+    @overload
+    async def all(
+        self, name: str, a: Branch[T], b: Branch[U], c: Branch[V], /, *, formerly: str | None = None
+    ) -> tuple[T, U, V]: ...
+    @overload
+    async def all(
+        self, name: str, a: Branch[T], b: Branch[U], c: Branch[V], d: Branch[W], /, *, formerly: str | None = None
+    ) -> tuple[T, U, V, W]: ...
+    @overload
+    async def all(self, name: str, /, *branches: Branch[T], formerly: str | None = None) -> tuple[T, ...]: ...
+    async def all(self, name: str, /, *branches: Any, formerly: str | None = None) -> Any:
+        """Each branch is a coroutine or an async function, and runs in a task."""
+        return await groups.run_all(self._steps, name, branches, formerly)
+
+    @overload
+    async def first(self, name: str, a: Branch[T], b: Branch[U], /, *, formerly: str | None = None) -> T | U: ...
+    @overload
+    async def first(
+        self, name: str, a: Branch[T], b: Branch[U], c: Branch[V], /, *, formerly: str | None = None
+    ) -> T | U | V: ...
+    @overload
+    async def first(
+        self, name: str, a: Branch[T], b: Branch[U], c: Branch[V], d: Branch[W], /, *, formerly: str | None = None
+    ) -> T | U | V | W: ...
+    @overload
+    async def first(self, name: str, /, *branches: Branch[T], formerly: str | None = None) -> T: ...
+    async def first(self, name: str, /, *branches: Any, formerly: str | None = None) -> Any:
+        return await groups.run_first(self._steps, name, branches, formerly)
+
+    async def removed(self, name: str) -> None:
+        await self._steps.removed(name)
 
     async def enqueue(
         self, jobs: Sequence[NewJob], *, after: Sequence[Dependency] = (), before: Dependency | None = None
     ) -> list[str]:
-        return await self._branches.in_thread(partial(self._plain.enqueue, jobs, after=after, before=before))
+        return await self._tasks.blocking(partial(self._plain.enqueue, jobs, after=after, before=before))
 
     async def upstream(self) -> AsyncIterator[Upstream]:
         jobs = self._plain.upstream()
-        while job := await self._branches.in_thread(lambda: next(jobs, None)):
+        while job := await self._tasks.blocking(lambda: next(jobs, None)):
             yield job
 
     async def upstream_job(self, job: str) -> Upstream:
-        return await self._branches.in_thread(partial(self._plain.upstream_job, job))
+        return await self._tasks.blocking(partial(self._plain.upstream_job, job))
 
     async def upstream_failures(self) -> list[Upstream]:
-        return await self._branches.in_thread(self._plain.upstream_failures)
+        return await self._tasks.blocking(self._plain.upstream_failures)
 
     async def confirm_claim(self) -> None:
-        await self._branches.in_thread(self._plain.confirm_claim)
+        await self._tasks.blocking(self._plain.confirm_claim)
 
     def lock(self, name: str, *, within: timedelta = timedelta(seconds=10)) -> AbstractAsyncContextManager[int]:
-        return self._branches.hold(self._plain.lock(name, within=within))
+        return self._tasks.hold(self._plain.lock(name, within=within))
 
     def permit(self, limit: str, *, within: timedelta = timedelta(0)) -> AbstractAsyncContextManager[None]:
-        return self._branches.hold(self._plain.permit(limit, within=within))
+        return self._tasks.hold(self._plain.permit(limit, within=within))
 
     async def spend(self, limit: str, units: int = 1, *, within: timedelta = timedelta(0)) -> None:
-        await self._branches.in_thread(partial(self._plain.spend, limit, units, within=within))
+        await self._tasks.blocking(partial(self._plain.spend, limit, units, within=within))

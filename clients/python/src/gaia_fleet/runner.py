@@ -5,23 +5,21 @@ from collections.abc import Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import replace
-from typing import cast
+from functools import partial
 
-from . import caught, threads, traces, values
-from .attempt import Attempt, Outcome, current
+from . import threads, traces, values
+from .attempt import Attempt, Outcome, cause_of, current, text
+from .branches import Rank
 from .connection import in_thread, log
-from .errors import Cancelled, Failure, Snooze, Suspended
+from .errors import Cancelled, Failure, Suspended
 from .hooks import Hooks, around
 from .job import Job, PlainJob
+from .runtimes import finish
 
 
 def run_plain(attempt: Attempt, hooks: Sequence[Hooks]) -> Outcome:
     """Runs a plain handler in this thread. For such a handler `run` never waits, so it needs no event loop."""
-    try:
-        run(attempt, hooks).send(None)
-    except StopIteration as end:
-        return cast(Outcome, end.value)
-    raise AssertionError("the handler is async")
+    return finish(run(attempt, hooks))
 
 
 async def run(attempt: Attempt, hooks: Sequence[Hooks], start_body: threads.Start = threads.start) -> Outcome:
@@ -49,21 +47,20 @@ async def _handle(attempt: Attempt, job: Job | PlainJob) -> Outcome:
     try:
         parameters = values.decode(definition.parameters, attempt.claim["payload"], "parameters")
     except BaseException as error:
-        raise Failure(caught.text(error), kind="permanent", code="payload.invalid") from error
+        raise Failure(text(error), kind="permanent", code="payload.invalid") from error
+    handler = partial(job._steps.run, job, partial(definition.handler, parameters, job))
     if isinstance(job, Job):
-        output, raised = await job._branches.run(lambda: definition.handler(parameters, job))
+        output, raised = await job._tasks.run(handler)
         if raised is not None:
             raise raised
     else:
-        output = definition.handler(parameters, job)
-    if attempt.is_suspended:
+        output = await handler()
+    if job._steps.branches.ending:
         raise Suspended
     try:
         data = values.encode(definition.output, output, "output", values.RESULT_DEPTH_MAX)
     except BaseException as error:
-        raise Failure(
-            caught.text(error), kind="permanent" if definition.repeatable else "unsafe", code="output.invalid"
-        ) from error
+        raise Failure(text(error), kind="permanent" if definition.repeatable else "unsafe", code="output.invalid") from error
     if attempt.enqueued_on and isinstance(job, Job):
         await _despite_cancellation(in_thread(attempt.confirm_enqueued))
     elif attempt.enqueued_on:
@@ -80,32 +77,29 @@ async def _despite_cancellation(work: Future[None]) -> None:
 
 def _conclude(attempt: Attempt, job: Job | PlainJob, error: BaseException) -> Outcome:
     """Logs an error if the job will not run again by itself, and a warning if it will be retried."""
-    attempt.error = _cause(error)
-    outcome = attempt.outcome_of(attempt.error)
+    steps, cause = job._steps, cause_of(error)
+    outcome, ending = attempt.outcome_of(cause), steps.branches.ending
+    is_unsafe = isinstance(cause, Failure) and cause.kind == "unsafe"
+    # After a branch has parked, the handler's error does not count. But a stop may have interrupted another branch.
+    if ending and not is_unsafe and (ending.rank <= Rank.REFUSAL or not attempt.stopped.done()):
+        outcome = ending.outcome
+        if ending.error is not None and not isinstance(cause, KeyboardInterrupt):
+            error = cause = ending.error
+    attempt.error = cause
     kind, reason = outcome.members.get("kind"), outcome.members.get("message", "it has stopped in an at-most-once step")
-    is_last = (1 if job._steps.has_progressed else job.attempt) >= attempt.claim["max_attempts"]
-    if kind == "unsafe" or job._steps.started:
+    is_last = ending is None and (1 if steps.has_progressed else job.attempt) >= attempt.claim["max_attempts"]
+    if kind == "unsafe" or steps.started:
         log.error("%s is indeterminate, and waits for an operator: %s", job.id, reason, exc_info=error)
-    elif (kind == "permanent" and not isinstance(attempt.error, Cancelled)) or (kind == "transient" and is_last):
-        log.error("%s is discarded: %s", job.id, reason, exc_info=error)
+    elif (kind == "permanent" and not isinstance(cause, Cancelled)) or (kind == "transient" and is_last):
+        log.error(
+            "%s %s: %s", job.id, "is discarded" if steps.undo_reason is None else "cannot wind down", reason, exc_info=error
+        )
     else:
-        if kind in ("transient", "throttled"):
+        if ending and outcome is ending.outcome and ending.rank is Rank.RETRY:
+            log.warning(
+                "the step '%s' of %s failed, and will run again: %s", outcome.members["step"], job.id, reason, exc_info=error
+            )
+        elif kind in ("transient", "throttled"):
             log.warning("attempt %d of %s failed: %s", job.attempt, job.id, reason, exc_info=error)
         return outcome
     return replace(outcome, is_logged=True)
-
-
-def _cause(error: BaseException) -> BaseException:
-    """Picks the error that counts from those of a task group: an unsafe one, any other failure, a wait, or the cancellation."""
-    if not isinstance(error, BaseExceptionGroup):
-        return error
-    causes = map(_cause, error.exceptions)
-    return min(
-        causes,
-        key=lambda one: (
-            getattr(one, "kind", "") != "unsafe",
-            isinstance(one, Cancelled),
-            isinstance(one, Suspended),
-            isinstance(one, Failure | Snooze),
-        ),
-    )

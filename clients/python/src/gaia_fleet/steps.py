@@ -1,222 +1,511 @@
-"""The rules of steps and waits: which are replayed, which run, and what the fleet must record. Each method can block.
+"""The rules of steps and waits: which are replayed, which run, and what the fleet must record.
 
-    a step:  begin ──▶ its body ──▶ record, or abandon after an error ──▶ result
-    a wait:  ask_sleep, ask_signal or ask_call ──▶ finish_wait, which raises Suspended if the wait is not over
+    reach ──▶ recorded? ──yes──────────────────────────────────────────────────▶ its result, or its error
+                  └──no──▶ admit ──▶ a step: start ──▶ body ──▶ record or fail ──▶ the same, or the branch parks
+                                     a wait: sleep, signal or call ──────────────▶ the same, or the branch parks
+
+If the job winds down, `admit` lets nothing through. `wind_down` replays the handler only to find the undos, and then runs them.
 """  # fmt: skip
 
+import asyncio
 import inspect
 import itertools
-import threading
 import time
-from collections.abc import Callable, Sequence
-from contextvars import ContextVar
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, get_type_hints
+from typing import Any, NoReturn, get_type_hints
 
 from typing_extensions import Format, get_annotations
 
-from . import caught, values
-from .attempt import Attempt, JobFacts
-from .errors import CallFailed, Cancelled, Failure, SignalTimedOut, Snooze, StepError, Suspended
-from .hooks import Hooks, Scope, around, around_send
+from . import strays, values
+from .attempt import Attempt, JobFacts, Outcome, cause_of, describe, failed, is_postponement
+from .branches import STOPPED, WAITING, Branches, Ending, Rank, Scope
+from .connection import log
+from .declarations import Undo, check_options, retry_policy
+from .errors import Cancelled, Failure, StepError, StepFailed, Stopped, Suspended
+from .hooks import Hooks, around, around_send
 from .options import NewJob, milliseconds
+from .record import UNDO, Registration, Step, check_name, has_ended
+from .runtimes import Condition, Runtime, result_of
 
-Step = dict[str, Any]
-"""A step as the fleet describes it: `state`, and `output` or `error`."""
+FORMS = "to do several things at once, use job.all; for the first of several waits, use job.first"
+REPLAYS_PER_TURN = 100  # A replay awaits nothing, but other handlers need the event loop too.
+_INTERRUPTIONS = (Suspended, Stopped, Cancelled, asyncio.CancelledError, KeyboardInterrupt, GeneratorExit)
 
-in_body = ContextVar("in_body", default=False)
-calling_task: ContextVar[object] = ContextVar("calling_task", default=None)  # It has asked for the step of an async handler.
+
+@dataclass
+class Body:
+    """A step that must run."""
+
+    name: str
+    function: Callable[[], Any]
+    kind: Any
+    is_repeatable: bool
+    policy: dict[str, Any]
+    undo: dict[str, str] = field(default_factory=dict)
+    within: dict[str, str] = field(default_factory=dict)
+    use: int | None = None  # Set while the fleet may have its `start`.
+
+
+@dataclass(frozen=True)
+class Wait:
+    name: str
+    step: Step | None
+    is_inserted: bool
+    send: Callable[[], Step]
 
 
 class Steps:
     """The steps of one attempt."""
 
-    def __init__(self, attempt: Attempt, hooks: Sequence[Hooks]) -> None:
-        self._attempt, self._hooks = attempt, hooks
-        self.root: object = threading.current_thread()  # The thread or the task of the handler itself.
-        self.started: dict[str, int] = {}  # The at-most-once steps that have no result yet, each with its use.
+    def __init__(self, attempt: Attempt, hooks: Sequence[Hooks], runtime: Runtime) -> None:
+        self.attempt, self.record, self.runtime, self._hooks = attempt, attempt.record, runtime, hooks
+        self.branches = Branches(runtime.notify)
+        self.undo_reason: str | None = attempt.claim.get("undo_reason")
+        self.started: set[str] = set()  # The at-most-once steps that have no result yet.
         self.has_progressed = False  # A step has ended, so the fleet counts the attempts from 1 again.
         self.uses = itertools.count(1)  # So that a late copy of a request cannot end a later use of the same name.
-        self._names: dict[str, object] = {}  # The names that are used, each with its thread or task.
-        self._thrown: dict[str, tuple[object, dict[str, str]]] = {}  # The errors of steps, until the handler goes on.
-        self._failed_waits: set[str] = set()  # Their errors count like those of steps, but their names stay used.
-        self._rethrown: set[str] = set()  # The steps that have raised their recorded error. Their next use runs the body.
+        self._has_foreign_steps = False  # A task or thread that is no branch has used a step.
+        self._reached = 0
+
+    # The handler
+
+    async def run(self, job: JobFacts, handler: Callable[[], Any]) -> Any:
+        root = self.branches.root
+        root.owner = self.runtime.me()
+        with root.entered():
+            try:
+                return await (self.runtime.call(handler) if self.undo_reason is None else self._wind_down(job, handler))
+            finally:
+                self.branches.active.discard(root)
+                self.runtime.notify()
+                if root.steps and not self.runtime.is_async:  # The handler has left a thread behind. `Tasks` waits by itself.
+                    await self.runtime.until(lambda: not root.steps)
+
+    async def _wind_down(self, job: JobFacts, handler: Callable[[], Any]) -> NoReturn:
+        record, root = self.record, self.branches.root
+        if not record.has_all_undos:
+            _, error = await result_of(partial(self.runtime.call, handler))
+            if not record.has_all_undos and await self._has_strays():  # `gather` leaves its other tasks running.
+                await self.runtime.until(lambda: record.has_all_undos, strays.PATIENCE_SECONDS)
+            self.attempt.check()
+            if error is not None and (isinstance(error, KeyboardInterrupt) or (not record.has_all_undos and may_pass(error))):
+                raise error
+            if error is not None and not record.has_all_undos and not isinstance(cause_of(error), Cancelled):
+                log.warning("the replay of %s has failed before it found all undos", job.id, exc_info=error)
+        for name in reversed(record.in_order(set(record.registered))):
+            found, step = record.registered[name], record.steps.get(UNDO + name)
+            if step is None or not has_ended(step):
+                step = await self._run_undo(job, root, UNDO + name, found.undo, found.result)
+            if step["state"] != "succeeded":
+                break
+        raise Cancelled(self.undo_reason or "")
+
+    async def _run_undo(self, job: JobFacts, root: Scope, name: str, undo: Undo[Any], result: Any) -> Step:
+        if not undo.is_call:
+            body = Body(name, partial(undo.body, result), None, not undo.at_most_once, undo.policy)
+            return await self._run(job, root, body)
+        step = await self.runtime.blocking(partial(self._send_call, name, undo.body(result), None, {}))
+        if step["state"] == "waiting":
+            await self.park(root, WAITING, name)
+        return step
 
     # Steps
 
-    def run(self, job: JobFacts, name: str, body: Callable[[], Any], repeatable: bool) -> Any:
-        """Runs the step of a plain handler."""
-        if inspect.iscoroutinefunction(body):
+    async def step(
+        self, job: JobFacts, name: str, function: Callable[[], Any], is_repeatable: bool, undo: Any, options: Mapping[str, Any]
+    ) -> Any:
+        check_options(name, options)
+        if inspect.iscoroutinefunction(function) and not self.runtime.is_async:
             raise TypeError(f"the body of the step '{name}' is async, so the handler must be async too")
-        kind, step = result_type(body), self.begin(name, repeatable)
+        scope, kind, policy = self.branches.here(), result_type(function), retry_policy(f"the step '{name}'", options)
+        self._has_foreign_steps |= scope.step is None and self.runtime.me() is not scope.owner
+        self.refuse_before_wait(scope, name)
+        name, step = await self.reach(scope, name, "step", options.get("formerly"), undo, kind)
+        if step is None or not has_ended(step):
+            await self.admit(scope, name, options.get("inserted", False))
+            within = {} if scope.step is None else {"within": scope.step}
+            step = await self._run(job, scope, Body(name, function, kind, is_repeatable, policy, self._undo_member(undo), within))
+        return self.record.result(name, step, kind)
+
+    async def _run(self, job: JobFacts, scope: Scope, body: Body) -> Step:
+        """Returns the step when it has ended."""
+        with self.runtime.in_progress(), self.branches.running(scope, body.name) as inside:
+            run = partial(self._run_body, job, inside, body)
+            if body.is_repeatable and not body.undo:
+                step = await run(lambda: False)
+            else:  # Nobody would know the effect of an interrupted body.
+                step = await self.runtime.shield(run, is_nested=scope.step is not None)
         if step is None:
-            started, previous = time.monotonic(), in_body.set(True)
-            try:
-                output = self.run_body(job, name, body)
-            except BaseException as error:
-                self.abandon(name, repeatable, error)
-                raise
-            finally:
-                in_body.reset(previous)
-            step = self.record(name, kind, output, started)
-        return self.result(name, step, kind)
+            await self.suspend(scope)
+        return step
 
-    def around_body(self, job: JobFacts, name: str) -> Scope:
-        return around(self._hooks, lambda hook: hook.step(job, name))
+    async def _run_body(self, job: JobFacts, inside: Scope, body: Body, is_unwanted: Condition) -> Step | None:
+        """Returns None if the branch has parked."""
+        with self.runtime.in_progress():
+            if not body.is_repeatable or body.undo:
+                step = await self.runtime.blocking(partial(self._start, body), keeps_result=True)
+                if step["state"] not in ("started", "running"):
+                    return step
+                if is_unwanted() or self.attempt.stopped.done():
+                    await self.runtime.blocking(partial(self._forget, body))
+                    self.attempt.check()
+                    raise asyncio.CancelledError
+            began = time.monotonic()
+            with inside.entered():
+                hooks = partial(around, self._hooks, lambda hook: hook.step(job, body.name))
+                output, error = await result_of(partial(self.runtime.body, body.function, hooks))
+            if inside.endings:  # A step inside it has parked.
+                return None
+            if error is None:
+                return await self.runtime.blocking(partial(self._record, body, output, began))
+            return await self.runtime.blocking(partial(self._fail, inside, body, error))
 
-    def run_body(self, job: JobFacts, name: str, body: Callable[[], Any]) -> Any:
-        with self.around_body(job, name):
-            return body()
-
-    def begin(self, name: str, repeatable: bool) -> Step | None:
-        """Returns the recorded step, or None if its body must run."""
-        step = self._recorded(name, "step")
-        if step or repeatable:
-            return step
-        if self._attempt.draining.is_set() and self._attempt.definition.repeatable and not self.started:
-            self._attempt.stop("handed-back")  # Another worker can run the step without being interrupted.
-        use = self.started[name] = next(self.uses)
-        self._attempt.check()
+    def _start(self, body: Body) -> Step:
+        attempt = self.attempt
+        if attempt.draining.is_set() and attempt.definition.repeatable and not body.is_repeatable and not self.started:
+            attempt.stop("handed-back")  # Another worker can run the step without being interrupted.
+        attempt.check()
+        body.use = next(self.uses)
+        if not body.is_repeatable:
+            self.started.add(body.name)
         try:
-            step = self._ask("start", name, use=use)
+            repeatable = {"repeatable": True} if body.is_repeatable else {}
+            step = self.ask("start", body.name, use=body.use, **repeatable, **body.undo, **body.within)
         except BaseException:
-            self.withdraw(name)  # The fleet may have the intent, although its answer has not come.
+            self._forget(body)  # The fleet may have the intent, although its answer has not come.
             raise
         if step["state"] != "started":
-            self.started.pop(name, None)
-            return step
-        if self._attempt.stopped.done():
-            self.withdraw(name)
-            self._attempt.check()
-        return None
+            self.started.discard(body.name)
+        return step
 
-    def withdraw(self, name: str) -> None:
-        """An at-most-once step has had no effect."""
-        self._ask("forget", name, use=self.started[name])
-        del self.started[name], self._names[name]
+    def _forget(self, body: Body) -> None:
+        """The step has had no effect."""
+        if body.use is not None:
+            self.ask("forget", body.name, use=body.use)
+        self.started.discard(body.name)
+        self.record.release(body.name)
 
-    def abandon(self, name: str, repeatable: bool, error: BaseException) -> None:
-        """The body has raised an error. The handler can try the step again, unless it may have had its one effect."""
-        caller = self._names[name]
-        self._note_error(name, error)
-        if repeatable:
-            del self._names[name]
-        elif isinstance(error, Snooze) or (isinstance(error, Failure) and error.kind != "unsafe"):
-            self.withdraw(name)
-        else:
-            return
-        if members := caught.describe(error):
-            self._thrown[name] = caller, members
-
-    def record(self, name: str, kind: Any, output: Any, started: float) -> Step:
+    def _record(self, body: Body, output: Any, began: float) -> Step:
+        name = body.name
         try:
-            data = values.encode(kind, output, "result", values.RESULT_DEPTH_MAX)
+            data = None if name.startswith(UNDO) else values.encode(body.kind, output, "result", values.RESULT_DEPTH_MAX)
         except Exception as error:
             raise StepError("step.invalid", f"the result of the step '{name}' cannot be recorded: {error}") from error
         try:
-            step = self._ask("record", name, output=data, took_ms=round((time.monotonic() - started) * 1000))
+            step = self.ask("record", name, output=data, took_ms=round((time.monotonic() - began) * 1000), **body.within)
         except StepError as error:
             if error.code != "too_large":  # With that code, the server or a gateway has not even read the request.
                 raise
             reason = f"the result of the step '{name}' must fit limits.output_bytes and a request: {error}"
             raise StepError("step.invalid", reason) from error
-        self.started.pop(name, None)
-        self._thrown.pop(name, None)
+        self.started.discard(name)
+        return step
+
+    def _fail(self, inside: Scope, body: Body, raised: BaseException) -> Step | None:
+        """The body has raised an error. The ledger decides whether the step has failed for good."""
+        name, error = body.name, cause_of(raised)
+        had_no_effect = isinstance(error, Failure) and error.kind != "unsafe"
+        if is_postponement(error):
+            self._forget(body)
+            self.postpone(inside, error, name)
+            return None
+        if isinstance(error, _INTERRUPTIONS) or self.attempt.stopped.done():
+            if had_no_effect:
+                self._forget(body)
+            elif body.is_repeatable:
+                self.record.release(name)
+            raise raised
+        if isinstance(error, StepError) and not isinstance(error, StepFailed) and error.code.startswith("step."):
+            raise raised  # The handler has used this package wrongly. That is no failure of the step.
+        kind, code, message = describe(error)
+        members = failed(kind, code, message).members | body.policy | body.within
+        step = self.ask("fail", name, **members, had_no_effect=had_no_effect)
+        if step["state"] == "started":
+            self.started.add(name)
+            inside.park(Ending(Rank.INDETERMINATE, indeterminate(name, f"{message} ({code})"), error), name)
+            return None
+        self.started.discard(name)
+        if step["state"] == "retrying":
+            inside.park(Ending(Rank.RETRY, failed("transient", code, message, step=name), error), name)
+            return None
+        if step["state"] == "failed":  # The handler does not get this error, so only the log has its traceback.
+            log.warning("the step '%s' of %s has failed for good: %s", name, self.attempt.claim["id"], message, exc_info=raised)
         return step
 
     # Waits
 
-    def ask_sleep(self, name: str, duration: timedelta) -> Step:
-        for_ms = milliseconds(duration)
-        return self._recorded_wait("sleep", name) or self._ask("sleep", name, for_ms=for_ms)
+    async def sleep(self, name: str, duration: timedelta, formerly: str | None, is_inserted: bool) -> None:
+        send = partial(self.ask, "sleep", for_ms=milliseconds(duration))
+        await self._wait("sleep", name, Any, send, formerly, is_inserted)
 
-    def ask_signal(self, name: str, signal: str, kind: Any, within: timedelta | None) -> Step:
+    async def signal(
+        self, name: str, signal: str, kind: Any, within: timedelta | None, formerly: str | None, is_inserted: bool
+    ) -> Any:
         values.check(kind)
-        within_ms = None if within is None else milliseconds(within)
-        return self._recorded_wait("signal", name) or self._ask("signal", name, signal=signal, within_ms=within_ms)
+        send = partial(self.ask, "signal", signal=signal, within_ms=None if within is None else milliseconds(within))
+        return await self._wait("signal", name, kind, send, formerly, is_inserted)
 
-    def ask_call(self, name: str, document: dict[str, Any], key: str | None) -> Step:
-        if step := self._recorded_wait("call", name):
-            return step
-        child = NewJob(document | {"key": f"call/{self._attempt.claim['id']}/{name}" if key is None else key})
+    async def call(
+        self, name: str, document: dict[str, Any], kind: Any, key: str | None, undo: Any, formerly: str | None, is_inserted: bool
+    ) -> Any:
+        send = partial(self._send_call, document=document, key=key, undo=self._undo_member(undo))
+        return await self._wait("call", name, kind, send, formerly, is_inserted, undo)
+
+    def _send_call(self, name: str, document: dict[str, Any], key: str | None, undo: dict[str, str]) -> Step:
+        child = NewJob(document | {"key": f"call/{self.attempt.claim['id']}/{name}" if key is None else key})
         with around_send(self._hooks, [child]):
             # The hooks see the default key, but only the fleet can give a job that name.
             document = {member: value for member, value in child.document.items() if member != "key" or key is not None}
-            return self._ask("call", name, job=document)
+            return self.ask("call", name, job=document, **undo)
 
-    def finish_wait(self, name: str, step: Step, kind: Any) -> Any:
+    async def _wait(
+        self,
+        action: str,
+        name: str,
+        kind: Any,
+        send: Callable[[str], Step],
+        formerly: str | None,
+        is_inserted: bool,
+        undo: Any = None,
+    ) -> Any:
+        scope = self.branches.here()
+        if not self.attempt.definition.repeatable:
+            raise StepError("step.invalid", f"'{name}' cannot wait in a job that is not repeatable")
+        self.require_branch(scope, name)
+        if self.undo_reason is None:
+            self._require_no_scope(scope, name)
+        name, step = await self.reach(scope, name, action, formerly, undo, kind)
+        wait = Wait(name, step, is_inserted, partial(send, name))
+        if scope.gate and not scope.gate.wait:
+            step = await scope.gate.enter(wait)
+        elif not has_ended(step):
+            await self.admit(scope, name, is_inserted)
+            await self.require_no_strays(scope, name)
+            step = await self.runtime.blocking(wait.send)
+        assert step is not None
         if step["state"] == "waiting":
-            self._attempt.is_suspended = True
+            await self.park(scope, WAITING, name)
+        return self.record.result(name, step, kind)
+
+    async def removed(self, name: str) -> None:
+        check_name(name)
+        self.check(self.branches.here())
+        if self.undo_reason is not None or name not in self.record.unreached:
+            return
+        if name in self.record.outstanding:
+            advice = (
+                f"keep the step for such jobs, or run: gaia job resolve {self.attempt.claim['id']} --step {name} --as skipped"
+            )
+            raise self.record.flaw("step.invalid", f"the step '{name}' cannot be removed, because it may need its undo; {advice}")
+        await self.runtime.blocking(partial(self.ask, "skip", name))
+        self.record.unreached.discard(name)
+        self.runtime.notify()
+
+    # Replaying
+
+    def check(self, scope: Scope) -> None:
+        self.attempt.check()
+        if scope.is_parked:
             raise Suspended
-        if step["state"] in ("failed", "timed-out"):
-            self._failed_waits.add(name)
-            self._thrown[name] = self._names[name], {"message": step["state"]}
-        return self.result(name, step, kind)
+        if self.undo_reason is not None and scope.step is not None:
+            raise StepError("step.invalid", f"'{scope.step}' cannot contain steps or waits; use Undo.call for such an undo")
+        if self.undo_reason is not None and self.record.has_all_undos:
+            raise Cancelled(self.undo_reason)
 
-    def _recorded_wait(self, action: str, name: str) -> Step | None:
-        if in_body.get() or not self._attempt.definition.repeatable:
-            raise StepError("step.invalid", f"'{name}' cannot wait in the body of a step, or in a job that is not repeatable")
-        return self._recorded(name, action)
+    async def reach(
+        self, scope: Scope, name: str, action: str, formerly: str | None, undo: Any = None, kind: Any = Any
+    ) -> tuple[str, Step | None]:
+        """Takes the name. Returns the name in the ledger, and what earlier attempts have recorded under it."""
+        self._reached += 1
+        if self.runtime.is_async and self._reached % REPLAYS_PER_TURN == 0:
+            await asyncio.sleep(0)
+        self.check(scope)
+        undo = None if undo is None else self._checked_undo(scope, name, undo)
+        name, step = self.record.take(name, action, formerly)
+        if self.branches.holders:
+            self.runtime.notify()
+        if undo is None or step is None:
+            return name, step
+        if self.undo_reason is None:
+            if step["state"] in ("succeeded", "waiting") and step.get("undo") != (member := self._undo_member(undo))["undo"]:
+                await self.runtime.blocking(partial(self.ask, "declare", name, **member))
+        elif name in self.record.outstanding:
+            self.record.registered[name] = Registration(undo, self.record.result(name, step, kind))
+            self.runtime.notify()
+            self.check(scope)
+        return name, step
 
-    # Both
+    def _checked_undo(self, scope: Scope, name: str, undo: Any) -> Undo[Any]:
+        checked: Undo[Any] = undo if isinstance(undo, Undo) else Undo(undo)
+        if not self.attempt.definition.repeatable:
+            reason = "the job is not repeatable; make it repeatable, and use step_at_most_once"
+        elif scope.step is not None:
+            reason = f"a replay does not run the body of '{scope.step}'; declare the undo on that step"
+        elif inspect.iscoroutinefunction(checked.body) and not self.runtime.is_async:
+            reason = "that undo is async, and the handler is not"
+        elif not _takes_one_argument(checked.body):
+            reason = "that function must take one argument, the result of the step"
+        else:
+            return checked
+        raise StepError("step.invalid", f"the step '{name}' cannot have its undo, because {reason}")
 
-    def result(self, name: str, step: Step, kind: Any) -> Any:
-        """Returns the output of a step that has ended, or raises its error."""
-        try:
-            return _result(name, step, kind)
-        except Exception as error:
-            self._note_error(name, error)
-            raise
+    def _undo_member(self, undo: Any) -> dict[str, str]:
+        return {} if undo is None else {"undo": "on-failure" if self.attempt.definition.undo_on_failure else "on-cancel"}
 
-    def _note_error(self, name: str, error: BaseException) -> None:
-        """If the handler ends with this error, its outcome names the step."""
-        self._attempt.step_errors.pop(name, None)
-        self._attempt.step_errors[name] = error
-
-    def _recorded(self, name: str, kind: str) -> Step | None:
-        """Takes the name for this caller, and returns what an earlier attempt has recorded under it."""
-        self._attempt.check()
-        if self._attempt.is_suspended:
+    async def admit(self, scope: Scope, name: str, is_inserted: bool) -> None:
+        """Returns only if a step or a wait without a recorded end can go ahead."""
+        record = self.record
+        if self.undo_reason is not None:
+            if not scope.gate and await self._has_strays():  # A TaskGroup would cancel them before they have found their undos.
+                await self._hold(scope, lambda: record.has_all_undos)
+            raise Cancelled(self.undo_reason)
+        self.record.has_passed_insertion |= is_inserted and record.is_new(name)
+        must_hold = bool(record.unreached) and record.is_new(name) and not is_inserted
+        if must_hold:
+            await self._hold(scope, lambda: not record.unreached)
+        self.check(scope)
+        if scope.is_stopped:
+            await self.park(scope, STOPPED, name)
+        if must_hold and (unreached := record.in_order(record.unreached)):
+            outcome = failed("unsafe", "step.skipped", self.explain_skip(unreached[0], name), step=unreached[0])
+            self._end_attempt(scope, Ending(Rank.SKIP, outcome))
             raise Suspended
-        if name in self._names:
-            raise StepError("step.repeated", f"the step '{name}' was used twice in one attempt; give each step its own name")
-        # The server checks this too, but only after the body has run.
-        if not 0 < len(name.encode()) <= 200 or "/" in name or not name.isprintable():
-            raise StepError("step.invalid", f"the step name {name!r} must be 1 to 200 bytes of printable text without a slash")
-        caller = self._names[name] = calling_task.get() or threading.current_thread()
-        step: Step | None = self._attempt.claim["steps"].get(name)
-        self._record_caught(caller, is_replay=step is not None)
-        if step and step["kind"] != kind:
-            raise StepError("step.invalid", f"'{name}' was a {step['kind']} in an earlier attempt; choose another name")
-        if step and kind == "step" and step["state"] == "failed":
-            if name in self._rethrown:
-                return None
-            self._rethrown.add(name)
-            del self._names[name]
-        return step
 
-    def _record_caught(self, caller: object, is_replay: bool) -> None:
-        """The caller begins a step, so it has caught the errors of its earlier steps. The handler itself counts for all."""
-        for name, (thrower, error) in list(self._thrown.items()):
-            is_unseen = getattr(thrower, "_log_traceback", False)  # A task has failed, and nobody has awaited it yet.
-            is_over = name not in self._names or name in self._failed_waits
-            if caller in (thrower, self.root) and is_over and not is_unseen:
-                if not (is_replay and name in self._failed_waits):  # Otherwise an earlier attempt has recorded it.
-                    self._ask("fail", name, **error)
-                self._thrown.pop(name, None)
+    def explain_skip(self, skipped: str, new: str) -> str:
+        return (
+            f"the handler has come to '{new}' without reaching the recorded step '{skipped}'. If a deploy has renamed that step, "
+            f"declare formerly='{skipped}'. If it has put '{new}' before it, declare inserted=True. If it has removed it, call "
+            f"job.removed('{skipped}'). Then retry the job. To go on without the step, run: "
+            f"gaia job resolve {self.attempt.claim['id']} --step {skipped} --as skipped"
+        )
 
-    def _ask(self, action: str, name: str, **members: Any) -> Step:
+    async def _hold(self, scope: Scope, is_met: Condition) -> None:
+        """Lets the other branches replay, until the condition is met or none of them can meet it any more."""
+
+        def is_released() -> bool:
+            return bool(is_met()) or scope.is_parked or scope.is_stopped or self.attempt.stopped.done()
+
+        with self.branches.holding(scope):
+            while not is_released():
+                await self.runtime.until(lambda: is_released() or self.branches.is_at_rest)
+                if is_released() or not await self._has_strays():
+                    return
+                if not await self.runtime.until(lambda: is_released() or not self.branches.is_at_rest, strays.PATIENCE_SECONDS):
+                    return
+
+    async def _has_strays(self) -> bool:
+        """Whether tasks or threads that are no branches may still reach steps."""
+        if self._has_foreign_steps:
+            return True
+        if self.runtime.is_async:
+            scopes = {one for scope in self.branches.active for one in scope.lineage()}
+            return strays.live_task(self.attempt, scopes) is not None
+        return strays.live_thread(self.attempt, self.branches.root.owner, seconds=0) is not None
+
+    # Parking
+
+    def postpone(self, scope: Scope, error: BaseException, *names: str) -> None:
+        outcome = self.attempt.outcome_of(error)
+        scope.park(Ending(Rank.INDETERMINATE if outcome.members.get("kind") == "unsafe" else Rank.SNOOZE, outcome, error), *names)
+
+    async def park(self, scope: Scope, ending: Ending, *names: str) -> NoReturn:
+        scope.park(ending, *names)
+        await self.suspend(scope)
+
+    async def suspend(self, scope: Scope) -> NoReturn:
+        """The scope has parked. A TaskGroup would cancel the steps beside this one, so we let them end first."""
+        self.runtime.notify()
+        if scope.step is None and self.runtime.me() is not scope.owner:
+            self.runtime.interrupt(scope.owner, lambda: not scope.steps)
+        if scope.steps:
+            await self.runtime.until(lambda: not scope.steps or self.attempt.stopped.done())
+        raise Suspended
+
+    def _end_attempt(self, scope: Scope, ending: Ending) -> None:
+        """No branch begins another step."""
+        root = self.branches.root
+        scope.park(ending)
+        root.park(ending)
+        self.runtime.notify()
+        self.runtime.interrupt(root.owner, lambda: not any(one.steps for one in self.branches.active))
+
+    # Forms that would lose a branch or a lock
+
+    def refuse(self, scope: Scope, message: str) -> NoReturn:
+        error = self.record.flaw("step.invalid", message)
+        self._end_attempt(scope, Ending(Rank.REFUSAL, failed("permanent", error.code, message), error))
+        raise error
+
+    def refuse_before_wait(self, scope: Scope, name: str) -> None:
+        if scope.gate and not scope.gate.wait and self.undo_reason is None:
+            self.check(scope)
+            self.refuse(
+                scope, f"each branch of job.first must begin with a sleep, a signal or a call, but one begins with '{name}'"
+            )
+
+    def require_branch(self, scope: Scope, name: str) -> None:
+        self.check(scope)
+        if scope.step is not None:
+            raise StepError("step.invalid", f"'{name}' cannot wait or branch in the body of the step '{scope.step}'")
+        if self.runtime.me() is not scope.owner:
+            self._has_foreign_steps = True
+            if self.undo_reason is None:
+                place = "another task, as with gather, TaskGroup or wait_for" if self.runtime.is_async else "another thread"
+                self.refuse(scope, f"'{name}' can end the attempt, so it cannot run in {place}; {FORMS}, or within= for a signal")
+
+    def _require_no_scope(self, scope: Scope, name: str) -> None:
+        if locks := [lock for one in scope.lineage() for lock in one.locks]:
+            advice = "take it inside a step, or in another branch of job.all, or keep jobs apart with a group"
+            self.refuse(scope, f"the wait '{name}' ends the attempt, and would give up {locks[0]}; {advice}")
+        if self.runtime.is_async and strays.has_time_limit([one.owner for one in scope.lineage()]):
+            advice = "use job.first with a sleep, within= for a signal, or deadline= for a call"
+            self.refuse(
+                scope, f"the wait '{name}' ends the attempt, so a timeout of asyncio around it would never fire; {advice}"
+            )
+
+    async def require_no_strays(self, scope: Scope, name: str) -> None:
+        stray = strays.live_task(self.attempt, scope.lineage()) if self.runtime.is_async else None
+        # Threads do not tell who has started them. So we look for them only when no other branch runs.
+        if stray is None and scope.parent is None and strays.foreign_threads():
+            stray = await self.runtime.blocking(partial(strays.live_thread, self.attempt, scope.owner))
+        if stray is not None:
+            self.refuse(scope, f"the wait '{name}' ends the attempt, and would drop {stray}; let that end first, or {FORMS}")
+
+    def ask(self, action: str, name: str, **members: Any) -> Step:
         """A handler that must stop asks for no more waits, but it still tells the fleet how its steps have ended."""
         request = {"action": action, "name": name, **members}
         if action in ("record", "fail"):
-            step = dict(self._attempt.end_step(request))
+            step = dict(self.attempt.end_step(request))
         else:
-            step = dict(self._attempt.send("step", request, has_grace=action in ("start", "forget")))
-        if action != "fail" and step["state"] in ("succeeded", "failed", "timed-out", "cancelled"):
-            self.has_progressed = True
+            step = dict(self.attempt.send("step", request, has_grace=action in ("start", "forget")))
+        self.has_progressed |= has_ended(step) and action not in ("declare", "skip")
         return step
+
+
+def indeterminate(name: str, cause: str) -> Outcome:
+    return failed("unsafe", "step.indeterminate", f"the step '{name}' may have had its effect: {cause}", step=name)
+
+
+def may_pass(error: BaseException) -> bool:
+    """Whether another replay can get further, because the handler has failed for a passing reason of its own."""
+    cause = cause_of(error)
+    return not isinstance(cause, Cancelled | Suspended) and describe(cause)[0] in ("transient", "throttled")
+
+
+def _takes_one_argument(function: Callable[..., Any]) -> bool:
+    try:
+        signature = inspect.signature(function, follow_wrapped=False)
+    except (ValueError, TypeError, NameError):  # Some built-in functions do not tell.
+        return True
+    try:
+        signature.bind(None)
+    except TypeError:
+        return False
+    return True
 
 
 def result_type(body: Callable[..., Any]) -> Any:
@@ -231,18 +520,3 @@ def result_type(body: Callable[..., Any]) -> Any:
         kind = get_type_hints(only_result, getattr(function, "__globals__", {}), variables, include_extras=True)["return"]
     values.check(kind)  # Refuses an unknown type before the body has its effect.
     return kind
-
-
-def _result(name: str, step: Step, kind: Any) -> Any:
-    if step["state"] == "cancelled":
-        raise Cancelled(step["error"]["message"])
-    if step["state"] == "failed" and step.get("kind") == "step":
-        raise caught.rebuild(name, step["error"])
-    if step["state"] != "succeeded":
-        error = step.get("error") or {"code": "step.undecodable", "message": f"the result of '{name}' is {step['state']}"}
-        raise {"timed-out": SignalTimedOut, "failed": CallFailed}.get(step["state"], StepError)(error["code"], error["message"])
-    try:
-        return values.decode(kind, step.get("output"), "result")
-    except ValueError as error:
-        advice = "deploy a handler that accepts it, resolve the step with a valid output, or repeat it if that does no harm"
-        raise StepError("step.undecodable", f"the step '{name}' has a result of another type: {error}; {advice}") from error

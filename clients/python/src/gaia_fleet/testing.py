@@ -1,31 +1,32 @@
 """Runs handlers without servers, with the worker's own rules for parameters, steps and errors."""
 
 import asyncio
-import os
 import sys
 import threading
-from collections.abc import Mapping, Sequence
-from copy import deepcopy
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from datetime import timedelta
 from functools import partial
 from typing import Any, Generic, TypedDict, TypeVar, Unpack, cast
 
-from . import runner, threads, values
-from .attempt import Attempt, Outcome, failed
-from .connection import to_json
+from . import runner, strays, threads, values
+from .attempt import Attempt, JobFacts, Outcome, failed
 from .errors import FleetError, JobError, StepError, Stopped
-from .fleet import JobType
+from .fleet import Fleet, JobType
+from .hooks import Hooks
 from .job import Upstream
+from .record import UNDO
 from .recording import Sent, recording
+from .replays import ReplayError, check_record
+from .simulation import Clock, Row, SentSignal, Table, excess
 
-__all__ = ["Result", "Sent", "recording", "run", "run_async"]
+__all__ = ["ReplayError", "Result", "Sent", "recording", "replay", "replay_async", "run", "run_async"]
 P = TypeVar("P")
 R = TypeVar("R")
 Signal = tuple[str, object] | tuple[str, object, timedelta]
-CLAIMS_MAX = 1000
-STEP_BYTES_MAX = 32 << 20  # The results of all steps of a job.
-_NEVER = object()  # The answer of a child that does not end.
+CLAIMS_MAX = 1000  # Without a step that ends.
+STEPS_MAX = 10_000
 
 
 @dataclass
@@ -39,10 +40,14 @@ class Result(Generic[R]):
     data: Any = None
     error: JobError | None = None
     steps: dict[str, dict[str, Any]] = field(default_factory=dict)
+    undone: list[str] = field(default_factory=list)
+    """The steps that were undone, in that order."""
+    record: dict[str, Any] = field(default_factory=dict)
+    """What `gaia job steps --record` would print, for `replay`."""
     enqueued: Sent = field(default_factory=Sent)
     """The children from `job.enqueue`, each key once. They do not run."""
     skipped_time: timedelta = timedelta(0)
-    """The sleeps, and the waits for signals."""
+    """How long the job and its children have slept and waited for signals."""
     progress: dict[str, Any] = field(default_factory=dict)
     """The `fraction` and the `note` that the handler has reported last."""
 
@@ -72,6 +77,12 @@ class Scenario(TypedDict, total=False):
     """Steps that an operator repeats when they are indeterminate, once for each entry."""
     crash_after_each_step: bool
     """The handler starts again after each new step. That reveals effects outside of steps."""
+    cancel_at: str
+    """The job is cancelled in this wait, or inside this step. Then nobody knows whether the step has had its effect."""
+    cancel_after: str
+    """The job is cancelled as soon as this step or wait has ended."""
+    give_up: bool
+    """An operator gives up the job if it is discarded, so that it undoes its steps."""
 
 
 def run(job_type: JobType[P, R], parameters: P, **scenario: Unpack[Scenario]) -> Result[R]:
@@ -79,33 +90,54 @@ def run(job_type: JobType[P, R], parameters: P, **scenario: Unpack[Scenario]) ->
 
     Plain handlers and the plain bodies of steps run in this thread, one at a time. So they see the test's transaction.
     """
+    return _block("run", partial(_Job(job_type, **scenario).run, parameters))
+
+
+async def run_async(job_type: JobType[P, R], parameters: P, **scenario: Unpack[Scenario]) -> Result[R]:
+    """Does what `run` does, in the caller's event loop."""
+    return await _in_loop(partial(_Job(job_type, **scenario).run, parameters))
+
+
+def replay(code: Fleet | JobType[Any, Any], record: Mapping[str, Any] | str, *, upstream: Sequence[Upstream] = ()) -> str | None:
+    """Replays the output of `gaia job steps KEY --record` against your handler. It runs no body of a step, and sends nothing.
+
+    Returns the name of the next step or wait, or None if there is none. Raises ReplayError if a deploy would stop that job.
+    """
+    return _block("replay", partial(check_record, code, record, partial(_upstream_jobs, upstream), _run_attempt))
+
+
+async def replay_async(
+    code: Fleet | JobType[Any, Any], record: Mapping[str, Any] | str, *, upstream: Sequence[Upstream] = ()
+) -> str | None:
+    """Does what `replay` does, in the caller's event loop."""
+    return await _in_loop(partial(check_record, code, record, partial(_upstream_jobs, upstream), _run_attempt))
+
+
+def _block(name: str, work: Callable[[threads.Start], Awaitable[R]]) -> R:
     if _has_running_loop():
-        raise RuntimeError("testing.run would block the event loop; in async code, write `await testing.run_async(...)`")
+        raise RuntimeError(f"testing.{name} would block the event loop; in async code, write `await testing.{name}_async(...)`")
     if asgiref := _asgiref():
-        return cast(Result[R], asgiref.async_to_sync(run_async)(job_type, parameters, **scenario))
-    ledger = _Ledger(job_type, **scenario)
+        return cast(R, asgiref.async_to_sync(_in_loop)(work))
     calls: asyncio.Queue[threads.Call | None] = asyncio.Queue()
     with asyncio.Runner(loop_factory=asyncio.new_event_loop) as loop:
-        task = loop.get_loop().create_task(ledger.run(ledger.payload(parameters), calls.put_nowait))
+        task = asyncio.ensure_future(work(calls.put_nowait), loop=loop.get_loop())
         task.add_done_callback(lambda _: calls.put_nowait(None))
         while call := loop.run(calls.get()):
             call.run()  # No loop runs meanwhile, as in the thread of a worker.
         return task.result()
 
 
-async def run_async(job_type: JobType[P, R], parameters: P, **scenario: Unpack[Scenario]) -> Result[R]:
-    """Does what `run` does, in the caller's event loop."""
-    ledger, loop = _Ledger(job_type, **scenario), asyncio.get_running_loop()
-    asgiref, tasks = _asgiref(), []
+async def _in_loop(work: Callable[[threads.Start], Awaitable[R]]) -> R:
+    loop, asgiref, tasks = asyncio.get_running_loop(), _asgiref(), []
 
     def start(call: threads.Call) -> None:
         if asgiref:
-            tasks.append(loop.create_task(asgiref.sync_to_async(call.run)()))
+            tasks.append(strays.own_task(asgiref.sync_to_async(call.run)()))
         else:
             loop.call_soon(call.run)
 
     try:
-        return await ledger.run(ledger.payload(parameters), start)
+        return await work(start)
     finally:
         await asyncio.gather(*tasks)
 
@@ -123,14 +155,51 @@ def _has_running_loop() -> bool:
     return True
 
 
-def _excess(output: Any) -> str | None:
-    """Says by how much the output of a job or a step is too large, if it is."""
-    size, limit = len(to_json(output)), int(os.environ.get("GAIA_LIMITS_OUTPUT_BYTES") or 1 << 20)
-    return f"{size} bytes, and the limit is {limit} (limits.output_bytes)" if size > limit else None
+async def _run_attempt(attempt: Attempt, hooks: Sequence[Hooks], start: threads.Start) -> Outcome:
+    work: asyncio.Future[Outcome]
+    if attempt.definition.is_async:
+        work = asyncio.create_task(runner.run(attempt, hooks, start))
+    else:
+        start(call := threads.Call(partial(runner.run_plain, attempt, hooks)))
+        work = asyncio.wrap_future(call.answer)
+    timer = threading.Timer(min(attempt.definition.timeout.total_seconds(), threading.TIMEOUT_MAX), attempt.stop, ["timeout"])
+    timer.start()
+    try:
+        outcome = await asyncio.shield(work)
+    except asyncio.CancelledError:  # The handler would take the caller's cancellation for an error, and be retried.
+        attempt.stop("lost")
+        raise
+    finally:
+        timer.cancel()
+    if isinstance(attempt.error, KeyboardInterrupt):
+        raise attempt.error
+    return outcome
+
+
+def _upstream_jobs(upstream: Sequence[Upstream], body: dict[str, Any]) -> Any:
+    if body.get("failed"):
+        failures = [job for job in upstream if job.state in ("discarded", "indeterminate", "cancelled")]
+        jobs = sorted(failures, key=lambda job: job.state == "cancelled")
+    elif not (jobs := [job for job in upstream if job.id == body.get("job", job.id)]) and "job" in body:
+        raise StepError("invalid", f"{body['id']} has not waited for {body['job']}; add it to 'upstream'")
+    return {"jobs": values.encode(Any, [asdict(job) for job in jobs], "upstream")}
+
+
+class _CancelInStep(Hooks):
+    def __init__(self, job: "_Job") -> None:
+        self._job = job
+
+    @contextmanager
+    def step(self, job: JobFacts, name: str) -> Iterator[None]:
+        if name == self._job.cancel_at:
+            self._job.cancel_at = None
+            self._job.cancel()
+            raise Stopped("cancelled")
+        yield
 
 
 @dataclass
-class _Ledger:
+class _Job:
     """Does for one job what the server does."""
 
     job_type: JobType[Any, Any]
@@ -143,123 +212,194 @@ class _Ledger:
     resolve: Mapping[str, object] = field(default_factory=dict)
     retry: Sequence[str] = ()
     crash_after_each_step: bool = False
+    cancel_at: str | None = None
+    cancel_after: str | None = None
+    give_up: bool = False
+    clock: Clock = field(default_factory=Clock)
+    payload: Any = None
 
     def __post_init__(self) -> None:
         if not all(isinstance(job, Upstream) for job in self.upstream):
             raise TypeError("'upstream' must be a list such as [Upstream('shop/fetch-1', 'succeeded', {'id': 1})]")
-        timed = [(one[0], one[1], one[2] if len(one) == 3 else timedelta(0)) for one in self.signals]
-        timed.sort(key=lambda signal: signal[2])
-        self.unread_signals = [(name, values.encode(values.OWN_CLASS, payload, name), at) for name, payload, at in timed]
-        self.refusals, self.retries = list(self.busy), list(self.retry)
-        self.answers = dict(self.calls)
-        self.children: dict[str, dict[str, Any]] = {}  # The called jobs, by the name of their step.
-        self.result: Result[Any] = Result(f"{self.job_type.name.partition('.')[0]}/{self.key}", self.job_type.output)
-        self.started: set[str] = set()
-        self.step_bytes = 0
-        self.lock = threading.Lock()
-
-    def payload(self, parameters: object) -> Any:
-        return values.encode(self.job_type.parameters, parameters, "parameters")
-
-    async def run(self, payload: Any, start: threads.Start) -> Result[Any]:
-        result, name = self.result, self.job_type.name
-        if name not in self.job_type.fleet.definitions:
+        if (name := self.job_type.name) not in self.job_type.fleet.definitions:
             raise AssertionError(f"{name} has no handler here; if a job calls it, give its output in `calls`")
-        definition = self.job_type.fleet.definitions[name]
-        for token in range(1, CLAIMS_MAX + 1):
-            claim = {"id": result.id, "key": self.key, "type": name, "token": token, "attempt": result.attempts}
-            claim |= {"payload": payload, "subject": self.subject, "steps": deepcopy(result.steps)}
-            claim |= {"idempotency_key": result.id, "step_keys": {}}
-            claim |= {"max_attempts": definition.description["max_attempts"] or 10}
-            attempt = Attempt(claim, definition, self.request, threading.Event())
-            outcome = await self.run_attempt(attempt, start)
-            result.progress = attempt.progress or result.progress
-            if isinstance(attempt.error, KeyboardInterrupt):
-                raise attempt.error
-            if outcome.verb == "complete" and (excess := _excess(outcome.members["output"])):
-                outcome = failed("permanent" if definition.repeatable else "unsafe", "output.too-large", f"it has {excess}")
-            can_go_on = outcome.verb == "suspend" and not self.started and await self.run_children(start)
-            if not can_go_on and self.settle(outcome, attempt):
-                return result
-        raise AssertionError(f"{result.id} has not ended after {CLAIMS_MAX} claims")
+        self.definition = self.job_type.fleet.definitions[name]
+        timed = [(one[0], one[1], one[2] if len(one) == 3 else timedelta(0)) for one in self.signals]
+        signals = [SentSignal(name, values.encode(values.OWN_CLASS, payload, name), at) for name, payload, at in timed]
+        signals.sort(key=lambda signal: signal.at)
+        self.table = Table(self.clock, signals, self.definition.description["max_attempts"] or 10, self.note_end)
+        self.refusals, self.retries = list(self.busy), list(self.retry)
+        self.result: Result[Any] = Result(f"{name.partition('.')[0]}/{self.key}", self.job_type.output)
+        self.attempt: Attempt | None = None  # The one that runs.
+        self.cause: BaseException | None = None
+        self.ends_as: tuple[str, str, str] | None = None  # A state, a code and a message. The job waits for children and undos.
+        self.is_due, self.is_undoing, self.has_replayed = True, False, False
+        self.token = self.idle_claims = 0
+        self.lock = threading.RLock()
 
-    async def run_attempt(self, attempt: Attempt, start: threads.Start) -> Outcome:
-        hooks = self.job_type.fleet.hooks
-        work: asyncio.Future[Outcome]
-        if attempt.definition.is_async:
-            work = asyncio.create_task(runner.run(attempt, hooks, start))
-        else:
-            start(call := threads.Call(partial(runner.run_plain, attempt, hooks)))
-            work = asyncio.wrap_future(call.answer)
-        timer = threading.Timer(min(attempt.definition.timeout.total_seconds(), threading.TIMEOUT_MAX), attempt.stop, ["timeout"])
-        timer.start()
-        try:
-            return await asyncio.shield(work)
-        except asyncio.CancelledError:  # The handler would take the caller's cancellation for an error, and be retried.
-            attempt.stop("lost")
-            raise
-        finally:
-            timer.cancel()
+    @property
+    def is_finished(self) -> bool:
+        return self.result.state in ("succeeded", "discarded", "cancelled")
+
+    async def run(self, parameters: object, start: threads.Start) -> Result[Any]:
+        result = self.result
+        self.payload = values.encode(self.job_type.parameters, parameters, "parameters")
+        while True:
+            if await self.advance(start):
+                continue
+            if (due_at := self.next_time()) is None:
+                break
+            self.clock.now = due_at
+        if result.state == "scheduled":
+            self.end("scheduled", "waiting", "it waits for a signal that was not given, or for a child that does")
+        if (name := self.cancel_at or self.cancel_after) is not None:
+            raise AssertionError(
+                f"{result.id} is {result.state}, and was not cancelled at '{name}'; it has {list(self.table.rows)}"
+            )
+        result.steps, result.skipped_time = self.table.documents(), self.clock.now
+        result.record = {"id": result.id, "type": self.job_type.name, "payload": self.payload, "steps": self.table.documents()}
+        return result
+
+    def next_time(self) -> timedelta | None:
+        if self.result.state != "scheduled":
+            return None
+        times = [self.table.due_at(row) for row in self.table.having("waiting")]
+        times += [row.child.next_time() for row in self.table.rows.values() if row.child]
+        return min((at for at in times if at is not None), default=None)
+
+    async def advance(self, start: threads.Start) -> bool:
+        """Does something that can happen now. Returns False if there is nothing."""
+        if self.result.state != "scheduled":
+            return False
+        if self.is_due:
+            await self.claim(start)
+            return True
+        if any([row.state == "waiting" and self.table.end_if_due(row) for row in self.table.having("waiting")]):
+            self.is_due = self.ends_as is None
+            return True
+        return await self.run_children(start) or self.wind_down()
 
     async def run_children(self, start: threads.Start) -> bool:
-        """As in a fleet, called jobs run while their parent waits. Returns whether one has ended."""
-        children, self.children = self.children, {}
-        for name, job in children.items():
-            key, subject = job.get("key", f"call/{self.result.id}/{name}"), job.get("subject", self.subject)
-            child = await _Ledger(self.job_type.fleet.type(job["type"]), key, subject).run(job["payload"], start)
-            self.answers[name] = _NEVER if child.state in ("scheduled", "indeterminate") else child.error or child.data
-        return any(self.answers[name] is not _NEVER for name in children)
-
-    def settle(self, outcome: Outcome, attempt: Attempt) -> bool:
-        """Returns whether the job has ended."""
-        result, kind = self.result, outcome.members.get("kind")
-        code, message = outcome.members.get("code", ""), outcome.members.get("message", "")
-        if outcome.verb == "complete":
-            result.state, result.data = "succeeded", outcome.members["output"]
-            return True
-        if self.started and self.decide():
-            return False
-        if self.started:
-            result.state, code, message = "indeterminate", "step.indeterminate", f"'{min(self.started)}' has no result"
-        elif outcome.verb == "suspend":
-            code, message = "waiting", "it waits for a signal that was not given, or for a child that does"
-        elif kind == "unsafe":
-            result.state = "indeterminate"
-        elif kind == "permanent" or (kind == "transient" and result.attempts >= attempt.claim["max_attempts"]):
-            result.state = "discarded"
-        else:
-            result.attempts += kind == "transient"
-            return False
-        result.error = JobError(result.id, result.state, code, message)
-        result.error.__cause__ = attempt.error
-        return True
-
-    def decide(self) -> bool:
-        """Does what the operator does with the indeterminate steps. Returns whether the job can go on."""
-        for name in sorted(self.started):
-            if name in self.retries:
-                self.retries.remove(name)
-            elif name in self.resolve:
-                output = values.encode(values.OWN_CLASS, self.resolve[name], f"resolve.{name}")
-                self.result.steps[name] = {"state": "succeeded", "output": output, "kind": "step"}
-            else:
+        """As in a fleet, called jobs run while their parent waits. They run one at a time, in the order of their calls."""
+        has_moved = False
+        for row in [row for row in self.table.rows.values() if row.call]:
+            if row.state == "waiting" and row.child is None:
+                self.begin_call(row)
+            elif row.child and row.state == "withdrawn" and not row.child.is_finished:
+                row.child.cancel()
+            elif not row.child or row.child.is_finished:
                 continue
-            self.started.remove(name)
-        return not self.started
+            while row.child and await row.child.advance(start):
+                has_moved = True
+            if row.child and row.child.is_finished and row.state == "waiting":
+                self.end_call(row, row.child.result.error or row.child.result.data)
+            if row.state != "waiting" and (not row.child or row.child.is_finished):
+                has_moved = True
+                self.is_due = self.ends_as is None or row.name.startswith(UNDO)
+                if row.state == "failed" or row.is_raced:  # The parent can now stop its other children.
+                    break
+        return has_moved
 
-    def upstream_jobs(self, body: dict[str, Any]) -> list[Upstream]:
-        if body.get("failed"):
-            failures = [job for job in self.upstream if job.state in ("discarded", "indeterminate", "cancelled")]
-            return sorted(failures, key=lambda job: job.state == "cancelled")
-        jobs = [job for job in self.upstream if job.id == body.get("job", job.id)]
-        if "job" in body and not jobs:
-            raise StepError("invalid", f"{self.result.id} has not waited for {body['job']}; add it to 'upstream'")
-        return jobs
+    def begin_call(self, row: Row) -> None:
+        job, fleet = row.call or {}, self.job_type.fleet
+        if row.name not in self.calls:
+            key, subject = job.get("key", f"call/{self.result.id}/{row.name}"), job.get("subject", self.subject)
+            row.child = _Job(fleet.type(job["type"]), key, subject, clock=self.clock, payload=job["payload"])
+        elif isinstance(answer := self.calls[row.name], Exception):
+            self.end_call(row, answer)
+        else:
+            child = fleet.definitions.get(job["type"])
+            self.end_call(row, values.encode(child.output if child else values.OWN_CLASS, answer, f"calls.{row.name}"))
+
+    def end_call(self, row: Row, answer: object) -> None:
+        if isinstance(answer, Exception):
+            self.table.end(row, "failed", error={"code": "call.failed", "message": str(answer)})
+        else:
+            self.table.end(row, "succeeded", answer)
+
+    def note_end(self, row: Row) -> None:
+        self.result.attempts, self.idle_claims = 1, 0
+        if row.name.startswith(UNDO) and row.state == "succeeded":
+            self.result.undone.append(row.name.removeprefix(UNDO))
+        if row.name == self.cancel_after:
+            self.cancel_after = None
+            self.cancel()
+        elif self.crash_after_each_step and self.attempt:
+            self.attempt.stop("lost")
+
+    # Attempts
+
+    async def claim(self, start: threads.Start) -> None:
+        result, table = self.result, self.table
+        self.token, self.idle_claims = self.token + 1, self.idle_claims + 1
+        if self.idle_claims > CLAIMS_MAX:
+            raise AssertionError(f"{result.id} has not ended after {CLAIMS_MAX} claims")
+        claim = {"id": result.id, "key": self.key, "type": self.job_type.name, "token": self.token, "attempt": result.attempts}
+        claim |= {"payload": self.payload, "subject": self.subject, "steps": table.documents()}
+        claim |= {"idempotency_key": result.id, "step_keys": {}, "max_attempts": table.attempts_max}
+        claim |= {"undo_reason": self.ends_as[2]} if self.ends_as else {}
+        self.attempt = attempt = Attempt(claim, self.definition, self.request, threading.Event())
+        outcome = await _run_attempt(attempt, [*self.job_type.fleet.hooks, _CancelInStep(self)], start)
+        self.attempt, self.is_due = None, False
+        result.progress = attempt.progress or result.progress
+        if outcome.verb == "complete" and attempt.stopped.done() and attempt.stopped.result() in ("lost", "cancelled"):
+            outcome = Outcome("release", {})  # The test has asked for a crash or a cancellation after the last step.
+        if outcome.verb == "complete" and (size := excess(outcome.members["output"])):
+            outcome = failed("permanent" if self.definition.repeatable else "unsafe", "output.too-large", f"it has {size}")
+        for row in table.having("running"):
+            row.is_in_doubt = True
+        for row in table.having("waiting"):
+            row.rows_when_awaited = len(table.rows)
+        if self.ends_as is None:
+            self.cause = attempt.error
+        self.settle(outcome, attempt)
+        if any(row.name == self.cancel_at for row in table.having("waiting")):
+            self.cancel_at = None
+            self.cancel()
+
+    def settle(self, outcome: Outcome, attempt: Attempt) -> None:
+        result, kind, is_replay = self.result, outcome.members.get("kind"), "undo_reason" in attempt.claim
+        code, message = outcome.members.get("code", ""), outcome.members.get("message", "")
+        step = self.table.rows.get(outcome.members.get("step", ""))
+        if outcome.verb == "complete":
+            result.data = outcome.members["output"]
+            self.begin_to_end("succeeded")
+        elif started := self.table.having("started"):
+            if not all([self.decide(row) for row in started]):
+                self.end("indeterminate", "step.indeterminate", f"'{self.table.having('started')[0].name}' has no result")
+            self.is_due = self.ends_as is None or is_replay
+        elif kind == "unsafe":
+            self.end("indeterminate", code, message)
+        elif self.ends_as and not is_replay:
+            return  # It was cancelled while it ran.
+        elif outcome.verb == "suspend":
+            self.is_due, self.table.must_run_again = self.table.must_run_again, False
+        elif kind not in ("transient", "permanent"):
+            self.is_due = True
+        elif kind == "transient" and ((step and step.state == "retrying") or result.attempts < self.table.attempts_max):
+            result.attempts += 1
+            self.is_due = True
+        elif is_replay:
+            self.has_replayed = True
+        else:
+            self.is_undoing = self.give_up or self.definition.undo_on_failure
+            self.begin_to_end("discarded", code, message)
+
+    def decide(self, row: Row) -> bool:
+        """Does what the operator does with a step that needs a decision. Returns whether there is one."""
+        if row.name in self.retries:
+            self.retries.remove(row.name)
+            row.state, row.failures, row.is_in_doubt, row.ended_at, row.child = "again", 0, False, None, None
+        elif row.name in self.resolve:
+            self.table.end(row, "succeeded", values.encode(values.OWN_CLASS, self.resolve[row.name], f"resolve.{row.name}"))
+        else:
+            return False
+        return True
 
     def request(self, attempt: Attempt, verb: str, body: dict[str, Any], wait: int) -> Any:
         with self.lock:
             if verb == "upstream":
-                return {"jobs": values.encode(Any, [asdict(job) for job in self.upstream_jobs(body)], "upstream")}
+                return _upstream_jobs(self.upstream, body)
             if verb == "enqueue":
                 return {"jobs": [self.result.enqueued.add(job) for job in body["jobs"]], "enqueued_on": "test"}
             if verb in ("lock", "permit", "spend") and body["name"] in self.refusals:
@@ -267,61 +407,52 @@ class _Ledger:
                 raise FleetError(409, "lock_busy" if verb == "lock" else "limit_busy", f"'{body['name']}' is busy")
             if verb != "step":
                 return {"lock_token": body["token"]}
-            step = self.step(body["action"], body["name"], body)
-            if step["state"] in ("succeeded", "failed", "timed-out"):
-                action = body["action"]
-                self.result.steps[body["name"]] = step | {"kind": "step" if action in ("record", "fail") else action}
-                if action != "fail":
-                    self.result.attempts = 1
-                if self.crash_after_each_step and action != "fail":
-                    attempt.stop("lost")
-                    raise Stopped("a simulated crash")
-            return deepcopy(step)
+            if len(self.table.rows) >= STEPS_MAX and body["name"] not in self.table.rows:
+                raise StepError("step.invalid", f"the step '{body['name']}' is one more than the limit of {STEPS_MAX} for a job")
+            return self.table.write(body | {"is_job_repeatable": self.definition.repeatable}, body["name"] == self.cancel_at)
 
-    def step(self, action: str, name: str, body: dict[str, Any]) -> dict[str, Any]:
-        if action == "start":
-            self.started.add(name)
-            self.result.steps.pop(name, None)  # A caught error.
-            return {"state": "started"}
-        if action == "fail":
-            error = {member: body[member] for member in ("kind", "code", "message", "class") if member in body}
-            return {"state": "unchanged"} if name in self.result.steps else {"state": "failed", "error": error}
-        if action == "record":
-            self.count(name, body["output"])
-        if action in ("record", "forget"):
-            self.started.discard(name)
-            return {"state": "succeeded", "output": body["output"]} if action == "record" else {"state": "forgotten"}
-        if action == "call":
-            return self.call(name, body["job"])
-        if action == "sleep":
-            self.result.skipped_time += timedelta(milliseconds=body["for_ms"])
-            return {"state": "succeeded"}
-        for index, (signal, _, at) in enumerate(self.unread_signals):
-            wait = max(at - self.result.skipped_time, timedelta(0))
-            if signal == body["signal"] and (body["within_ms"] is None or wait <= timedelta(milliseconds=body["within_ms"])):
-                self.result.skipped_time += wait
-                return {"state": "succeeded", "output": self.unread_signals.pop(index)[1]}
-        if body["within_ms"] is None:
-            return {"state": "waiting"}
-        self.result.skipped_time += timedelta(milliseconds=body["within_ms"])
-        return {"state": "timed-out", "error": {"code": "signal.timed-out", "message": f"no signal came for '{name}'"}}
+    # Ending
 
-    def count(self, name: str, output: Any) -> None:
-        if excess := _excess(output):
-            raise StepError("step.invalid", f"the step '{name}' has a result of {excess}")
-        total = self.step_bytes + len(to_json(output))
-        if total > STEP_BYTES_MAX * (2 if name in self.started else 1):  # A step that has begun must be able to finish.
-            raise StepError("step.invalid", f"the step '{name}' exceeds the {STEP_BYTES_MAX} bytes for the results of a job")
-        self.step_bytes = total
+    def cancel(self) -> None:
+        if self.ends_as is None and self.result.state == "scheduled":
+            self.is_undoing, self.cause = True, None
+            self.begin_to_end("cancelled", "cancelled", "the test has cancelled the job")
+            if self.attempt:
+                self.attempt.stop("cancelled")
 
-    def call(self, name: str, job: dict[str, Any]) -> dict[str, Any]:
-        if name not in self.answers:
-            self.children[name] = job
-        if (answer := self.answers.get(name, _NEVER)) is _NEVER:
-            return {"state": "waiting"}
-        if isinstance(answer, Exception):
-            return {"state": "failed", "error": {"code": "call.failed", "message": str(answer)}}
-        if name in self.calls:
-            child = self.job_type.fleet.definitions.get(job["type"])
-            answer = values.encode(child.output if child else values.OWN_CLASS, answer, f"calls.{name}")
-        return {"state": "succeeded", "output": answer}
+    def begin_to_end(self, state: str, code: str = "", message: str = "") -> None:
+        self.ends_as, self.is_due = (state, code, message), False
+        for row in self.table.having("waiting"):
+            self.table.withdraw(row, None)
+
+    def wind_down(self) -> bool:
+        """Ends the job, or makes it due for a replay. Returns False while it waits for a child."""
+        rows = list(self.table.rows.values())
+        for child in [row.child for row in rows if row.child and self.is_undoing]:
+            if child.result.state == "discarded" and not child.is_undoing:  # It is given up too.
+                child.result.state, child.is_undoing = "scheduled", True
+                return True
+        if any(row.child and not row.child.is_finished for row in rows) or self.ends_as is None:
+            return False
+        outstanding = [row for row in rows if self.is_undoing and self.table.is_outstanding(row)]
+        failures = [row for row in self.table.having("failed") if row.name.startswith(UNDO)]
+        unknown = [row for row in rows if self.is_undoing and row.undo and row.is_in_doubt]
+        if outstanding and not self.has_replayed:
+            self.is_due = True
+        elif any([self.decide(row) for row in failures or unknown]):
+            self.has_replayed = False
+        elif failures:
+            self.end("indeterminate", "undo.failed", f"'{failures[0].name}' has failed: {(failures[0].error or {})['message']}")
+        elif outstanding:
+            self.end("indeterminate", "undo.missed", f"the replay has not found the undo of '{outstanding[-1].name}'")
+        elif unknown:
+            self.end("indeterminate", "undo.unknown", f"nobody knows whether '{unknown[0].name}' has had its effect")
+        else:
+            self.end(*self.ends_as)
+        return True
+
+    def end(self, state: str, code: str, message: str) -> None:
+        self.result.state = state
+        if state != "succeeded":
+            self.result.error = JobError(self.result.id, state, code, message)
+            self.result.error.__cause__ = self.cause

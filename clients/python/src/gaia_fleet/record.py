@@ -1,0 +1,118 @@
+"""What earlier attempts have recorded, and how far this attempt's replay has come."""
+
+from dataclasses import dataclass
+from typing import Any
+
+from . import values
+from .errors import CallFailed, SignalTimedOut, StepError, StepFailed
+
+Step = dict[str, Any]
+"""A step as the fleet describes it: `state`, `kind`, `number`, and `output` or `error`."""
+
+UNDO = "undo:"
+_ENDS = ("succeeded", "failed", "timed-out", "erased", "too-large", "removed")
+
+
+def has_ended(step: Step | None) -> bool:
+    return step is not None and step["state"] in _ENDS
+
+
+@dataclass(frozen=True)
+class Registration:
+    """An undo that the replay has found, with the result of its step."""
+
+    undo: Any
+    result: Any
+
+
+class Record:
+    def __init__(self, steps: dict[str, Step]) -> None:
+        self.steps = steps
+        self.unreached = {name for name, step in steps.items() if step.get("guarded")}
+        """The steps that the replay must reach before it begins a new one."""
+        self.outstanding = {name for name, step in steps.items() if self._needs_undo(name, step)}
+        self.registered: dict[str, Registration] = {}
+        self.former_names: dict[str, str] = {}
+        self.early_keys: set[str] = set()  # The handler has asked for the idempotency keys of these names.
+        self.flaws: list[StepError] = []  # What does not fit the record. The handler can catch them, but a test must know.
+        self.has_passed_insertion = False  # A step that a deploy has inserted comes first, so recorded ones can follow it.
+        self._enclosing = {step["within"] for step in steps.values() if step.get("within")}
+        self._users: dict[str, object] = {}
+
+    def _needs_undo(self, name: str, step: Step) -> bool:
+        is_undone = self.steps.get(UNDO + name, {}).get("state") == "succeeded"
+        return bool(step.get("undo")) and step["state"] == "succeeded" and not step.get("skipped") and not is_undone
+
+    @property
+    def has_all_undos(self) -> bool:
+        return len(self.registered) == len(self.outstanding)
+
+    def in_order(self, names: set[str]) -> list[str]:
+        return sorted(names.copy(), key=lambda name: self.steps[name]["number"])
+
+    def is_new(self, name: str) -> bool:
+        """A step has no row until it ends, but the steps inside it show that it has begun."""
+        return name not in self.steps and name not in self._enclosing
+
+    def resolve(self, name: str, formerly: str | None) -> str:
+        """The name in the ledger."""
+        if formerly is not None and self.is_new(name) and not self.is_new(formerly):
+            return formerly
+        return name
+
+    def take(self, name: str, kind: str, formerly: str | None) -> tuple[str, Step | None]:
+        """Reserves the name for one use in this attempt. Returns the name in the ledger, and what is recorded under it."""
+        for one in (name,) if formerly is None else (name, formerly):
+            check_name(one)
+        recorded, user = self.resolve(name, formerly), object()
+        for one in {name, recorded}:
+            if self._users.setdefault(one, user) is not user:
+                raise StepError("step.repeated", f"the step '{one}' was used twice in one attempt; give each step its own name")
+        if recorded != name:
+            self.former_names |= {name: recorded, UNDO + name: UNDO + recorded}
+        step = self.steps.get(recorded)
+        if step and step["kind"] != kind:
+            raise self.flaw("step.invalid", f"'{recorded}' was a {step['kind']} in an earlier attempt; choose another name")
+        if recorded != name and name in self.early_keys and not has_ended(step):
+            advice = f"write job.step_key('{name}', formerly='{formerly}'), or ask for the key inside the body"
+            raise self.flaw("step.invalid", f"the step '{name}' must keep the idempotency key of '{formerly}'; {advice}")
+        self.unreached.discard(recorded)
+        return recorded, step
+
+    def release(self, name: str) -> None:
+        """The handler has interrupted the step, for example with a timeout, and can try it again."""
+        user = self._users.get(name)
+        for one in [one for one, other in self._users.copy().items() if other is user]:
+            del self._users[one]
+
+    def flaw(self, code: str, message: str) -> StepError:
+        self.flaws.append(error := StepError(code, message))
+        return error
+
+    def result(self, name: str, step: Step, kind: Any) -> Any:
+        """Returns the output of a step that has ended, or raises its error."""
+        error: StepError
+        if step["state"] == "succeeded":
+            try:
+                return values.decode(kind, step.get("output"), "result")
+            except ValueError as cause:
+                advice = (
+                    "deploy a handler that accepts it, resolve the step with a valid output, or repeat it if that does no harm"
+                )
+                error = self.flaw("step.undecodable", f"the step '{name}' has a result of another type: {cause}; {advice}")
+        elif "error" not in step:
+            error = StepError("step.invalid", f"the step '{name}' is {step['state']}, and has no result; give it another name")
+        else:
+            failed = StepFailed if step.get("kind") == "step" else CallFailed
+            error_class = {"timed-out": SignalTimedOut, "failed": failed}.get(step["state"], StepError)
+            error = error_class(step["error"]["code"], step["error"]["message"])
+        error.step = name
+        raise error
+
+
+def check_name(name: str) -> None:
+    """The server checks this too, but only after the body has run."""
+    if not isinstance(name, str) or not 0 < len(name.encode()) <= 200 or "/" in name or not name.isprintable():
+        raise StepError("step.invalid", f"the step name {name!r} must be 1 to 200 bytes of printable text without a slash")
+    if name.startswith(UNDO):
+        raise StepError("step.invalid", f"the step name '{name}' must not begin with '{UNDO}'; declare an undo with undo=")

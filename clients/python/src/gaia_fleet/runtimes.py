@@ -1,0 +1,307 @@
+"""How a handler blocks, waits and branches: with threads if it is plain, and with tasks if it is async.
+
+The rules of steps are written once, as coroutines that use a Runtime. The coroutines of `Threads` never yield, so `finish`
+can run them without an event loop.
+
+asyncio can cancel a task at any `await`, but a thread goes on, and an at-most-once step must reach its end.
+So `Tasks` knows all work in progress, and the attempt ends only when none is left.
+"""
+
+import asyncio
+import inspect
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from contextlib import AbstractContextManager, ExitStack, asynccontextmanager, contextmanager, nullcontext, suppress
+from contextvars import ContextVar, copy_context
+from functools import partial
+from typing import Any, Protocol, TypeVar, cast
+
+from . import strays, threads
+from .attempt import Attempt
+from .connection import OwnThread
+from .errors import Stopped
+from .hooks import Scope as HookScope
+
+T = TypeVar("T")
+Result = tuple[Any, BaseException | None]  # An output or an error.
+Condition = Callable[[], object]
+THREADS_PER_JOB = 32
+_is_protected = ContextVar("is_protected", default=False)  # The work has begun, and goes on after the handler has returned.
+
+
+def finish(work: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine that never yields."""
+    try:
+        work.send(None)
+    except StopIteration as end:
+        return cast(T, end.value)
+    raise AssertionError("a plain handler has awaited something")
+
+
+async def result_of(work: Callable[[], Awaitable[Any]]) -> Result:
+    try:
+        return await work(), None
+    except BaseException as error:  # Also SystemExit, which would end the loop of all handlers.
+        return None, error
+
+
+class Runtime(Protocol):
+    is_async: bool
+
+    def me(self) -> object:
+        """The current task or thread."""
+
+    def notify(self) -> None:
+        """Lets each `until` check its condition again."""
+
+    async def until(self, condition: Condition, seconds: float | None = None) -> bool:
+        """Returns False if the time is over first."""
+
+    async def blocking(self, function: Callable[[], T], *, keeps_result: bool = False) -> T:
+        """Calls a function that blocks. With `keeps_result`, a cancellation takes effect only at the next `await`."""
+
+    async def call(self, code: Any) -> Any:
+        """Runs a handler or a branch here."""
+
+    async def body(self, body: Callable[[], Any], around: Callable[[], HookScope]) -> Any:
+        """Runs the body of a step."""
+
+    def spawn(self, work: Callable[[], Awaitable[None]]) -> None:
+        """Starts a branch."""
+
+    async def join(self, have_ended: Condition, owners: Callable[[], list[object]]) -> None:
+        """Waits for branches. A cancellation goes to their `owners`, and is raised when they have ended."""
+
+    async def shield(self, run: Callable[[Condition], Awaitable[T]], is_nested: bool) -> T:
+        """Only a stop of the attempt interrupts `run`. It can ask whether its caller has stopped waiting for it."""
+
+    def in_progress(self) -> AbstractContextManager[None]:
+        """The attempt does not end inside this block."""
+
+    def interrupt(self, owner: object, is_idle: Condition) -> None:
+        """Ends a parked branch that does not end by itself, for example because it awaits a task that has got Suspended."""
+
+
+class Threads:
+    is_async = False
+
+    def __init__(self, attempt: Attempt) -> None:
+        self._attempt = attempt
+        self._changed = threading.Condition()
+        self._is_listening = False
+
+    def me(self) -> object:
+        return threading.current_thread()
+
+    def notify(self) -> None:
+        with self._changed:
+            self._changed.notify_all()
+
+    async def until(self, condition: Condition, seconds: float | None = None) -> bool:
+        if not self._is_listening:
+            self._is_listening = True
+            self._attempt.stopped.add_done_callback(lambda _: self.notify())
+        with self._changed:
+            return bool(self._changed.wait_for(condition, seconds))
+
+    async def blocking(self, function: Callable[[], T], *, keeps_result: bool = False) -> T:
+        return function()
+
+    async def call(self, code: Any) -> Any:
+        return code()
+
+    async def body(self, body: Callable[[], Any], around: Callable[[], HookScope]) -> Any:
+        with around():
+            return body()
+
+    def spawn(self, work: Callable[[], Awaitable[None]]) -> None:
+        OwnThread(target=copy_context().run, args=[lambda: finish(cast(Any, work()))], daemon=True).start()
+
+    async def join(self, have_ended: Condition, owners: Callable[[], list[object]]) -> None:
+        await self.until(have_ended)
+
+    async def shield(self, run: Callable[[Condition], Awaitable[T]], is_nested: bool) -> T:
+        return await run(lambda: False)
+
+    def in_progress(self) -> AbstractContextManager[None]:
+        return nullcontext()
+
+    def interrupt(self, owner: object, is_idle: Condition) -> None:
+        """Nobody can interrupt a thread. The timeout of the attempt ends it."""
+
+
+class Tasks:
+    """`start_body` runs the plain bodies of steps."""
+
+    is_async = True
+
+    def __init__(self, attempt: Attempt, start_body: threads.Start) -> None:
+        self._attempt, self._start_body = attempt, start_body
+        self._free_threads = asyncio.Semaphore(THREADS_PER_JOB)
+        self._busy: list[asyncio.Task[Any]] = []
+        self._holders: list[asyncio.Task[Any]] = []  # The tasks that hold a lock or a permit.
+        self._own: set[asyncio.Task[Any]] = set()  # The loop does not keep its tasks alive.
+        self._reapers: dict[object, asyncio.Task[None]] = {}
+        self._changed = asyncio.Event()
+        self._has_returned = False
+
+    async def run(self, handler: Callable[[], Awaitable[Any]]) -> Result:
+        """Returns the handler's output or error, when none of its steps is in progress any more."""
+        loop, task = asyncio.get_running_loop(), _current_task()
+        strays.watch(loop)
+
+        def cancel() -> None:
+            for one in {task, *self._busy}:
+                one.cancel()
+            self.notify()
+
+        self._attempt.stopped.add_done_callback(lambda _: loop.call_soon_threadsafe(cancel))
+        result = await result_of(handler)
+        self._has_returned = True
+        for reaper in self._reapers.values():
+            reaper.cancel()
+        while self._busy:  # After an error, `asyncio.gather` leaves its other tasks running.
+            with suppress(asyncio.CancelledError):
+                await self.until(lambda: not self._busy)
+        while holders := {one for one in self._holders if one is not task and not one.done()}:  # Locks end with the claim.
+            for holder in holders:
+                holder.cancel()
+            with suppress(asyncio.CancelledError):
+                await asyncio.wait(holders)
+        return result
+
+    def me(self) -> object:
+        return asyncio.current_task()
+
+    def notify(self) -> None:
+        self._changed.set()
+
+    async def until(self, condition: Condition, seconds: float | None = None) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while not condition():
+                    self._changed.clear()
+                    await self._changed.wait()
+        return bool(condition())
+
+    async def blocking(self, function: Callable[[], T], *, keeps_result: bool = False, start: threads.Start = threads.start) -> T:
+        """A thread cannot be cancelled. So a cancelled task waits for it, and the worker knows that the job still runs."""
+        with self.in_progress():
+            call = threads.Call(function)
+            work: asyncio.Future[T] = asyncio.wrap_future(call.answer)
+            has_begun = is_cancelled = False
+            while not work.done():
+                try:
+                    if not has_begun:
+                        has_begun = await self._free_threads.acquire()
+                        start(call)
+                    await asyncio.wait([work])
+                except asyncio.CancelledError:
+                    is_cancelled = True
+            self._free_threads.release()
+            output = work.result()
+            if is_cancelled and not keeps_result:
+                raise asyncio.CancelledError
+            if is_cancelled:
+                _current_task().uncancel()  # It is the same cancellation. Otherwise `asyncio.timeout` would count two.
+                _current_task().cancel()
+            return output
+
+    async def call(self, code: Any) -> Any:
+        output = code() if callable(code) else code
+        return await output if inspect.isawaitable(output) else output
+
+    async def body(self, body: Callable[[], Any], around: Callable[[], HookScope]) -> Any:
+        def run() -> Any:
+            with around():
+                return body()
+
+        if inspect.iscoroutinefunction(body):
+            with around():
+                return await body()
+        # A result that arrives despite a cancellation is still recorded.
+        output = await self.blocking(run, keeps_result=True, start=self._start_body)
+        if inspect.isawaitable(output):
+            self._attempt.check()
+            with around():
+                return await output
+        return output
+
+    def spawn(self, work: Callable[[], Awaitable[None]]) -> None:
+        self._start(work())
+
+    def _start(self, work: Any) -> asyncio.Task[Any]:
+        task: asyncio.Task[Any] = strays.own_task(work)
+        self._own.add(task)
+        task.add_done_callback(self._own.discard)
+        return task
+
+    async def join(self, have_ended: Condition, owners: Callable[[], list[object]]) -> None:
+        is_cancelled = False
+        while not have_ended():
+            try:
+                await self.until(have_ended)
+            except asyncio.CancelledError:
+                is_cancelled = True
+                for owner in owners():
+                    cast(asyncio.Task[Any], owner).cancel()
+        if is_cancelled:
+            raise asyncio.CancelledError
+
+    async def shield(self, run: Callable[[Condition], Awaitable[T]], is_nested: bool) -> T:
+        is_cancelled = False
+
+        def is_unwanted() -> bool:
+            return is_cancelled or (self._has_returned and not is_nested) or _current_task().cancelling() > 0
+
+        with self.in_progress():
+            work = self._start(result_of(partial(run, is_unwanted)))
+            while not work.done():
+                try:
+                    await asyncio.wait([work])
+                except asyncio.CancelledError:
+                    is_cancelled = True
+        output, error = work.result()
+        if error is not None:
+            raise error
+        if is_cancelled:
+            raise asyncio.CancelledError
+        return cast(T, output)
+
+    @contextmanager
+    def in_progress(self) -> Iterator[None]:
+        task = _current_task()
+        if self._has_returned and not (_is_protected.get() and self._busy):
+            raise Stopped("the attempt has ended")
+        self._busy.append(task)
+        previous = _is_protected.set(True)
+        try:
+            yield
+        finally:
+            _is_protected.reset(previous)
+            self._busy.remove(task)
+            self._changed.set()
+
+    def interrupt(self, owner: object, is_idle: Condition) -> None:
+        async def reap() -> None:
+            await self.until(is_idle)
+            await asyncio.sleep(strays.PATIENCE_SECONDS)  # Its `finally` blocks can be running.
+            cast(asyncio.Task[Any], owner).cancel()
+
+        if owner not in self._reapers and not self._has_returned:
+            self._reapers[owner] = self._start(reap())
+
+    @asynccontextmanager
+    async def hold(self, scope: AbstractContextManager[T]) -> AsyncIterator[T]:
+        """Enters and leaves a lock or a permit in threads."""
+        held, task = ExitStack(), _current_task()
+        self._holders.append(task)
+        try:
+            yield await self.blocking(partial(held.enter_context, scope))
+        finally:
+            self._holders.remove(task)
+            await self.blocking(held.close)
+
+
+def _current_task() -> asyncio.Task[Any]:
+    return cast(asyncio.Task[Any], asyncio.current_task())
