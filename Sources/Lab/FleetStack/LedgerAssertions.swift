@@ -11,6 +11,8 @@ package enum LedgerAssertions {
                 -- A job from SQL can end before its payload is normalised, and then has no hash.
                 else finished_at is not null end
             and (not details_removed or state in ('succeeded', 'cancelled'))
+            and (ends_as is null or state not in ('succeeded', 'discarded', 'cancelled'))
+            and (not is_undoing or ends_as is not null)
             and (not is_dropped or state = 'discarded')
             and case when waits_for is null then not_before < 'infinity' else state in ('scheduled', 'retrying') end)
         """

@@ -10,33 +10,55 @@ begin
           and (gaia.own_objection(child, false, '{}', gaia.run_to_leave(child, null))).reason is null);
 end $$;
 
--- Whether a called child is still unfinished although no job waits for it any more.
+-- Whether another job still waits for this one with a plain `after`.
+create or replace function gaia.has_open_dependents(the_subsystem text, the_key text) returns boolean
+language plpgsql stable as $$
+begin
+    return exists (
+        select from gaia.open_dependency
+        where upstream_subsystem || '/' || upstream_key = the_subsystem || '/' || the_key and not always and plan_token is null);
+end $$;
+
+-- Whether a called child can still have an effect although no job waits for it any more. An indeterminate child can, because an operator
+-- may let it go on. For the same reason, an indeterminate caller still waits.
 create or replace function gaia.is_abandoned(the_subsystem text, the_key text) returns boolean
 language plpgsql stable as $$
 begin
-    return exists (select from gaia.job where subsystem = the_subsystem and key = the_key and is_child and finished_at is null)
+    return exists (
+            select from gaia.job
+            where subsystem = the_subsystem and key = the_key and is_child and state not in ('succeeded', 'discarded', 'cancelled'))
         and not exists (
-            select from gaia.calls_of(the_subsystem, the_key) where state in ('waiting', 'again') and gaia.is_unfinished(subsystem, key))
-        and not exists (
-            select from gaia.open_dependency
-            where upstream_subsystem || '/' || upstream_key = the_subsystem || '/' || the_key and not always and plan_token is null);
+            select from gaia.calls_of(the_subsystem, the_key) step, gaia.job_by_key(step.subsystem, step.key) caller
+            where step.state in ('waiting', 'again') and caller.state not in ('succeeded', 'discarded', 'cancelled'))
+        and not gaia.has_open_dependents(the_subsystem, the_key);
 end $$;
 
--- Cancels the children of a locked job that was cancelled or has passed its deadline. We spare children that another job needs too.
--- Returns true if the job must still wait for a child to stop.
+-- The reason with which we cancel the children of a job.
+create or replace function gaia.why_stopped(caller gaia.job) returns text
+language sql stable as $$
+    select format('its caller %s/%s %s', caller.subsystem, caller.key, case coalesce(caller.ends_as, caller.state)
+        when 'cancelled' then 'was cancelled'
+        when 'discarded' then case gaia.why_ended('discarded', caller.errors || coalesce(caller.ending_error, '[]'))
+            when 'deadline' then 'has passed its deadline' else 'has failed' end
+        else 'no longer waits for it' end)
+$$;
+
+-- Cancels the children that a locked job no longer waits for. We spare children that another job needs too. If a child succeeds after all,
+-- we record its result, so that its undo applies. Returns true if the job must still wait for a child to end.
 create or replace function gaia.stop_children(caller gaia.job) returns boolean
 language plpgsql as $$
 declare
     -- We cancel at most this many children at a time, so that we do not hold up the leader. We wake the caller again for the others.
     room integer := 50;
-    child record;
+    child pg_catalog.record;
     must_wait boolean := false;
 begin
     for child in
-        -- `is_asked`: we have already asked the child to cancel, but it is still running or undoing its steps.
+        -- `is_asked`: we can only wait for the child. It runs although it was asked to stop, it is ending, or it needs an operator.
         select name, child_subsystem as subsystem, child_key as key, exists (
-            select from gaia.cancellation_by_key(child_subsystem, child_key) request, gaia.job_by_key(request.subsystem, request.key) job
-            where job.state = 'running' or job.is_undoing) as is_asked
+            select from gaia.job_by_key(child_subsystem, child_key) job
+            where job.state = 'running' and exists (select from gaia.cancellation_by_key(job.subsystem, job.key))
+                or job.ends_as is not null or job.state = 'indeterminate' and not gaia.has_skipped_step(job)) as is_asked
         from gaia.step where key = caller.key and subsystem = caller.subsystem and is_stopping
     loop
         continue when child.is_asked and must_wait;
@@ -44,36 +66,35 @@ begin
             perform from gaia.job where subsystem = child.subsystem and key = child.key and room > 0 for no key update skip locked;
             room := room - found::integer;
             -- Another job may have called the child just before we locked it, so check again that nobody needs it.
-            if not found or not gaia.is_abandoned(child.subsystem, child.key) or not gaia.cancel_at_once(
-                child.subsystem, child.key, format('its caller %s/%s %s', caller.subsystem, caller.key,
-                    case caller.state when 'discarded' then 'has passed its deadline' else 'was cancelled' end)) then
+            if not found or not gaia.is_abandoned(child.subsystem, child.key)
+                or not gaia.cancel_at_once(child.subsystem, child.key, gaia.why_stopped(caller)) then
                 perform gaia.wake_later(caller.subsystem, caller.key);
                 must_wait := true;
                 exit when room = 0;
                 continue;
             end if;
         end if;
-        if caller.finished_at is null and gaia.is_abandoned(child.subsystem, child.key) then
+        if caller.state not in ('succeeded', 'discarded', 'cancelled') and gaia.is_abandoned(child.subsystem, child.key) then
             -- The child is still stopping. Its end wakes this job again.
             must_wait := true;
-        else
-            update gaia.step set is_stopping = false where key = caller.key and subsystem = caller.subsystem and name = child.name;
+            continue;
         end if;
+        update gaia.step set is_stopping = false where key = caller.key and subsystem = caller.subsystem and name = child.name;
+        update gaia.step set state = 'waiting', member_of = null
+        where key = caller.key and subsystem = caller.subsystem and name = child.name and state = 'withdrawn'
+          and exists (select from gaia.job_by_key(child.subsystem, child.key) job where job.state = 'succeeded');
+        perform gaia.end_waits(caller, child.name) where found;
     end loop;
     return must_wait;
 end $$;
 
--- Wakes the callers of a job that has ended. If the job was cancelled or missed its deadline, we also ask the leader to stop its children.
+-- Wakes the callers of a job that has ended, or that goes on after it was indeterminate. If its end is final, we withdraw its waits.
 create or replace function gaia.wake_relatives(job gaia.job) returns void
 language plpgsql as $$
 begin
     perform gaia.wake_later(subsystem, key) from gaia.calls_of(job.subsystem, job.key)
-    where job.is_called and (state = 'waiting' or is_stopping);
-    if job.state = 'cancelled' or gaia.why_ended(job.state, job.errors) = 'deadline' then
-        update gaia.step set is_stopping = true
-        where key = job.key and subsystem = job.subsystem and kind = 'call' and state in ('waiting', 'again');
-        perform gaia.wake_later(job.subsystem, job.key) where found;
-    end if;
+    where job.is_called and (state in ('waiting', 'again') or is_stopping);
+    perform gaia.withdraw_waits(job) where job.steps > 0 and job.state in ('discarded', 'cancelled');
 end $$;
 
 -- Returns the key of a child whose call gives none. Clients cannot use keys that begin with 'call/' (see JobNames.swift).

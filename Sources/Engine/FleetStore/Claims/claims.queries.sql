@@ -140,7 +140,7 @@ with seen as materialized (
         -- The worker that takes a backlog row removes it. If none has taken this job's row, the leader must publish the result and do so.
         gaia.end_job(
             @subsystem, @key, 'discarded', error,
-            publishes => exists (select from gaia.backlog_by_key(@subsystem, @key) where taken_at is null))::text
+            publishes => exists (select from gaia.backlog_by_key(@subsystem, @key) where taken_at is null)) as has_ended
     from sealed, lateral (select @error::jsonb || jsonb_build_object('attempt', attempt, 'at', gaia.time_text(now()))) refusal (error)
 ), noted as (
     -- The message may repeat the job with a different reply address. Save the job's own address in gaia.waiter, so it gets the result too.
@@ -154,4 +154,5 @@ with seen as materialized (
 select coalesce(ended.state, seen.state) as state, seen.attempt, coalesce(ended.finished_at, seen.finished_at) as finished_at, seen.output,
     gaia.result_error(coalesce(ended.errors, seen.errors))::text as error, ended.state is not null as is_new
 from seen left join ended on true
-where seen.verdict = 'ours';
+-- A job that must first wait for its children or wind down has no result yet. The leader publishes it later.
+where seen.verdict = 'ours' and ended.has_ended is not false;

@@ -1,40 +1,72 @@
 -- Functions that resolve a job, or end its delay. Each takes effect when the caller's transaction commits.
 
--- Applies an operator's decision to an indeterminate step of a locked job: a step that has begun and has no result.
--- If `the_step` is null, the decision is about the whole job. We then change nothing, but refuse 'succeeded' if a step is indeterminate.
-create or replace function gaia.resolve_step(job gaia.job, the_step text, decision text, the_output text) returns void
-language plpgsql as $$
+-- Returns why an operator's decision does not fit the steps of a job, or null. If `the_step` is null, it is about the whole job.
+create or replace function gaia.flaw_in_decision(job gaia.job, the_step text, decision text, the_output text) returns text
+language plpgsql stable as $$
 declare
     bytes_max constant integer := (gaia.step_limits()).output_bytes;
-    started constant text[] := array(
-        select name from gaia.step where key = job.key and subsystem = job.subsystem and state = 'started' order by number);
     job_name constant text := job.subsystem || '/' || job.key;
-    flaw constant text := case
-        when the_step is null then case when started <> '{}' and decision <> 'discarded' then format(
-            'the step ''%s'' of %s has begun and has no result; decide about it: %s',
-            started[1], job_name, gaia.shell_command('gaia job resolve %s --step %s --as %s', job_name, started[1], decision)) end
+    started constant text[] := array(select name from gaia.steps_of(job.subsystem, job.key) where state = 'started' order by number);
+    -- The steps that an operator can give a result. The handler has seen a recorded failure, so that must stay unless the job winds down.
+    undecided constant text[] := started || array(
+        select name from gaia.steps_of(job.subsystem, job.key) step
+        where state <> 'started' and gaia.is_uncertain(step) and (job.is_undoing or state <> 'failed') and not starts_with(name, 'undo:')
+        order by number
+    ) || array(select 'undo:' || name from gaia.outstanding_undos(job.subsystem, job.key) where job.is_undoing);
+    named gaia.step;
+begin
+    select * into named from gaia.step_by_name(job.subsystem, job.key, the_step);
+    return case
+        when the_step is null then case
+            when decision = 'skipped' then 'only a step can be skipped; name it with --step'
+            when decision = 'discarded' then null
+            when started <> '{}' then format('the step ''%s'' of %s has begun and has no result; decide about it: %s',
+                started[1], job_name, gaia.shell_command('gaia job resolve %s --step %s --as %s', job_name, started[1], decision))
+            when job.is_undoing then format('%s winds down, so it cannot succeed; decide about one of its steps; see: %s',
+                job_name, gaia.shell_command('gaia job explain %s', job_name)) end
         when decision = 'discarded' then format(
             'the step ''%s'' cannot be discarded; to discard the whole job, name no step', left(the_step, 200))
-        when the_step <> all (started) then format('%s has no indeterminate step ''%s''; %s', job_name, left(the_step, 200),
-            case started when '{}' then 'decide about the whole job, without a step'
-                else 'name ''' || array_to_string(started[:10], ''' or ''') || '''' end)
+        when decision = 'skipped' then case
+            when starts_with(the_step, 'undo:') and named.state is distinct from 'started' then format(
+                'an undo cannot be skipped; to go on without it, skip its step: %s',
+                gaia.shell_command('gaia job resolve %s --step %s --as skipped', job_name, left(substr(the_step, 6), 200)))
+            when named.name is null then format('%s has no step ''%s''; see: %s',
+                job_name, left(the_step, 200), gaia.shell_command('gaia job steps %s', job_name))
+            when named.kind in ('all', 'first') then format('''%s'' is a group of branches; skip one of its steps instead', the_step) end
+        when the_step <> all (undecided) then format('%s has no indeterminate step ''%s''; %s', job_name, left(the_step, 200),
+            case undecided when '{}' then 'decide about the whole job, without a step'
+                else 'name ''' || array_to_string(undecided[:10], ''' or ''') || '''' end)
         when octet_length(the_output) > bytes_max then format(
             'the result of the step ''%s'' has %s bytes, and the limit is %s; give a reference instead',
             the_step, octet_length(the_output), bytes_max) end;
+end $$;
+
+-- Applies an operator's decision to a step of a locked job, or raises an error if it does not fit. If `the_step` is null, we only check it.
+create or replace function gaia.resolve_step(job gaia.job, the_step text, decision text, the_output text) returns void
+language plpgsql as $$
+declare
+    flaw constant text := gaia.flaw_in_decision(job, the_step, decision, the_output);
 begin
     if flaw is not null then
         raise exception '%', flaw using errcode = 'invalid_parameter_value';
     elsif the_step is null then
         return;
+    elsif decision = 'skipped' then
+        perform gaia.skip_step(job, the_step);
+        return;
     end if;
-    update gaia.step set state = 'succeeded', output = coalesce(the_output, 'null'), finished_at = now()
-    where key = job.key and subsystem = job.subsystem and name = the_step;
+    -- An undo that was done by hand may have no row yet.
+    insert into gaia.step (subsystem, key, name, number, kind, state, token, output, started_at, finished_at)
+    values (job.subsystem, job.key, the_step, job.steps + 1, 'step', 'succeeded', job.token, coalesce(the_output, 'null'), now(), now())
+    on conflict (key, subsystem, name) do update
+    set state = 'succeeded', output = excluded.output, finished_at = now(), is_in_doubt = false, member_of = null;
     perform gaia.count_steps(job.subsystem, job.key);
 end $$;
 
 -- Resolves an indeterminate job: its worker died, and the job must not be repeated blindly. The operator decides that it
 -- succeeded (with this output) or that it failed. With `step`, the decision is about that step, and the job goes on when no other step is
 -- indeterminate. To run the job or the step again, use gaia.retry. If the handler then cannot decode the step's output, resolve it again.
+-- A step can also be 'skipped': see gaia.skip_step. A job that is discarded winds down first, unless it has got stuck in doing that.
 --   select gaia.resolve('shop', 'order-17', 'succeeded', '{"payment": 4711}', step => 'charge');
 -- Returns 'resolved', the job's state, or 'unknown'. A decision that does not fit the steps is an error: invalid_parameter_value (22023).
 create or replace function gaia.resolve(
@@ -45,9 +77,9 @@ declare
     locked gaia.job;
     note jsonb;
 begin
-    if decision is null or decision not in ('succeeded', 'discarded') then
-        raise exception 'the decision must be succeeded or discarded, not %; to run the job again, retry it', coalesce(decision, 'null')
-            using errcode = 'invalid_parameter_value';
+    if decision is null or decision not in ('succeeded', 'discarded', 'skipped') then
+        raise exception 'the decision must be succeeded, discarded or skipped, not %; to run the job again, retry it',
+            coalesce(decision, 'null') using errcode = 'invalid_parameter_value';
     elsif the_output is not null and decision <> 'succeeded' then
         raise exception 'an output needs the decision succeeded; leave it out' using errcode = 'invalid_parameter_value';
     end if;
@@ -71,10 +103,14 @@ begin
     note := jsonb_strip_nulls(jsonb_build_object('attempt', locked.attempt, 'step', step)) || gaia.new_error('resolved', 'resolved', left(
         coalesce('the step ''' || step || ''' was ', '') || 'resolved by an operator: ' || decision
             || coalesce(', ' || nullif(the_reason, ''), ''), 500));
-    if step is not null and locked.steps_started > 1 then
+    if step is not null and exists (select from gaia.job_by_key(the_subsystem, the_key) where steps_started > 0) then
         -- Another step is still indeterminate. The job's result shows its last error, so that error must name the next such step.
         update gaia.job set errors = gaia.with_error(gaia.with_error(errors, note), gaia.error_of(subsystem, key, 'step', attempt, null))
         where subsystem = the_subsystem and key = the_key;
+    elsif step is null and locked.ends_as is not null then
+        perform gaia.store_end(
+            the_subsystem, the_key, decision, note, case decision when 'succeeded' then coalesce(the_output, 'null') end,
+            drops => decision = 'discarded');
     elsif step is null then
         perform gaia.end_job(
             the_subsystem, the_key, decision, note, case decision when 'succeeded' then coalesce(the_output, 'null') end,
@@ -83,6 +119,10 @@ begin
         perform gaia.restart_jobs(array[the_subsystem], array[the_key], note);
         -- The operator decided about one step only. If somebody had asked to cancel the job, that request still applies.
         perform gaia.cancel(the_subsystem, the_key, reason, false) from gaia.cancellation where subsystem = the_subsystem and key = the_key;
+        -- So does its deadline, if that has interrupted the step.
+        perform gaia.end_job(subsystem, key, 'discarded', gaia.error_of(subsystem, key, 'deadline', locked.attempt, null))
+        from gaia.job_by_key(the_subsystem, the_key) job
+        where locked.deadline_at <= locked.finished_at and job.finished_at is null and job.ends_as is null and gaia.needs_undo(job);
         perform gaia.rejoin_groups(array[the_subsystem], array[the_key]);
     end if;
     return 'resolved';
@@ -109,8 +149,9 @@ begin
         return false;
     end if;
     select * into awaited from gaia.awaited_steps(the_subsystem, the_key) order by kind = 'sleep' desc, number limit 1;
-    if not found and (select waited_token = token from gaia.job where subsystem = the_subsystem and key = the_key and is_undoing) then
-        -- The job was cancelled, and waits for its children to stop before it undoes its steps.
+    if awaited.kind in ('all', 'first') or not found and exists (
+        select from gaia.job where subsystem = the_subsystem and key = the_key and ends_as is not null and waits_for = 'step') then
+        -- The job waits for children that are being stopped.
         return false;
     elsif not found then
         perform gaia.make_due(the_subsystem, the_key, now());

@@ -11,7 +11,8 @@ with requests as materialized (
 select job.subsystem, job.key, requests.reason
 from requests, gaia.job_by_key(requests.subsystem, requests.key) job
 -- Erasing a person marks a job as cancelled while its handler still runs. The worker must stop that handler too.
-where (job.state = 'running' or job.state = 'cancelled' and job.erased) and job.worker = @worker and job.epoch = @epoch;
+where (job.state = 'running' or job.state = 'cancelled' and job.erased) and job.worker = @worker and job.epoch = @epoch
+  and not job.is_undoing;
 
 -- name: cancelWaiting :count
 -- Cancels paused or delayed jobs that have an open request to cancel them. Such a request came before the job was stored, or while an
@@ -26,7 +27,7 @@ with waiting as materialized (
             -- Include a 'running' job whose worker is gone and that is back in the backlog. While it is paused, nobody claims it.
             or state = 'running' and gaia.is_takeable(job)
               and exists (select from gaia.backlog_by_key(job.subsystem, job.key) entry where entry.state = 'ready'))
-          and (not_before > now() or exists (select from gaia.pause where scope in ('*', job.subsystem, job.type)))
+          and ends_as is null and (not_before > now() or exists (select from gaia.pause where scope in ('*', job.subsystem, job.type)))
         for no key update skip locked
     ) locked
     where requested_at > now() - gaia.from_ms(@search_time_ms::int8) and not ended_job

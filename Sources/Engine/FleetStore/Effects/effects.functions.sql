@@ -56,15 +56,16 @@ begin
         update gaia.job set group_position = backlog.position from gaia.backlog
         where job.subsystem = new.subsystem and job.key = new.key and backlog.subsystem = new.subsystem and backlog.key = new.key;
     end if;
-    -- The job has ended, so we wake the jobs that called it. If it was cancelled or missed its deadline, we also have its children stopped.
-    if has_ended and (new.is_called or new.steps > 0 and new.state <> 'succeeded') then
+    -- The job has ended, so we wake the jobs that called it, and withdraw its waits. A caller may also be waiting to stop a job that was
+    -- indeterminate.
+    if (has_ended or old.state = 'indeterminate') and (new.is_called or new.steps > 0 and new.state <> 'succeeded') then
         perform gaia.wake_relatives(new);
     end if;
     -- The job has ended or was restarted, so we have the leader check its dependents. `SQL.succeed` and `SQL.complete` do so themselves.
     if has_ended <> (old.finished_at is not null) and not is_completion then
         perform gaia.wake_workflow(new.subsystem, new.key);
     end if;
-    if new.state in ('discarded', 'indeterminate') or old.state = 'indeterminate' then
+    if new.state in ('discarded', 'indeterminate') or old.state = 'indeterminate' or new.ends_as is not null then
         perform gaia.note_failure(new, old.state);
     end if;
     -- Count the outcome for the history. We skip successful attempts, because workers count those themselves. A job that had already ended
@@ -72,7 +73,8 @@ begin
     if (case old.state
         when 'running' then new.state = 'retrying' or has_ended and new.state <> 'succeeded'
         when 'indeterminate' then has_ended and gaia.why_ended(new.state, new.errors) <> 'erased'
-        else has_ended and old.finished_at is null end)
+        -- A job that has wound down because it was dropped was counted when it failed.
+        else has_ended and old.finished_at is null and not (new.is_dropped and (gaia.last_error(new.errors)).kind <> 'resolved') end)
     then
         perform gaia.count_outcome(new.type, new.state);
     end if;

@@ -98,6 +98,9 @@ declare
 begin
     if old_state = 'indeterminate' then
         delete from gaia.indeterminate_job where subsystem = job.subsystem and key = job.key;
+    elsif old_state = 'discarded' and job.ends_as is not null then
+        -- The job was given up, and winds down.
+        delete from gaia.discarded_job where subsystem = job.subsystem and key = job.key;
     end if;
     if job.state = 'indeterminate' then
         insert into gaia.indeterminate_job (subsystem, key) values (job.subsystem, job.key) on conflict do nothing;
@@ -187,7 +190,7 @@ begin
 end $$;
 
 -- Drops discarded jobs: they leave the list of discarded jobs, but stay in gaia.job until they age out. Returns the jobs that it has
--- dropped. This function locks the jobs itself.
+-- dropped. A job with steps to undo winds down first, and is then discarded again. This function locks the jobs itself.
 create or replace function gaia.drop_jobs(subsystems text[], keys text[]) returns table (subsystem text, key text)
 language plpgsql as $$
 #variable_conflict use_column
@@ -196,10 +199,15 @@ declare
         select locked.ctid from (select * from unnest(subsystems, keys) as given (subsystem, key) order by subsystem, key) given, lateral (
             select ctid from gaia.job
             where subsystem = given.subsystem and key = given.key and state = 'discarded' and not is_dropped for no key update) locked);
+    failed gaia.job;
 begin
+    for failed in select * from gaia.job where ctid = any (places) and steps > 0 and gaia.needs_undo(job) loop
+        perform gaia.end_job(failed.subsystem, failed.key, 'discarded', failed.errors -> -1, drops => true);
+        return query select failed.subsystem, failed.key;
+    end loop;
     return query
     with dropped as (
-        update gaia.job set is_dropped = true where ctid = any (places) returning subsystem, key
+        update gaia.job set is_dropped = true where ctid = any (places) and state = 'discarded' returning subsystem, key
     ), unlisted as (
         delete from gaia.discarded_job using dropped where discarded_job.subsystem = dropped.subsystem and discarded_job.key = dropped.key
     )

@@ -2,7 +2,7 @@
 
 -- Cancels a job in any state. Other services can call it too, in their own transactions.
 --   select gaia.cancel('api', 'order-17', 'the customer left');
--- Returns 'cancelled' (the job has ended now), 'requested' (it runs, or it waits in a step and runs once more to undo its steps),
+-- Returns 'cancelled' (the job has ended now), 'requested' (it runs, or it must first stop its children and undo its steps),
 -- 'noted' (there is no such job yet; it is cancelled if it arrives within a week of the first request), or 'finished' (too late).
 -- Pass false for `is_decision` if the job is cancelled only because its run, its caller or an upstream job was cancelled.
 create or replace function gaia.cancel(
@@ -12,30 +12,39 @@ language plpgsql as $$
 declare
     locked gaia.job;
     answer pg_catalog.text;
+    has_taken_effect boolean := false;
 begin
     if the_subsystem is null or the_key is null then
         raise exception 'the subsystem or the key is null; give both' using errcode = 'null_value_not_allowed';
     end if;
     the_reason := left(coalesce(the_reason, 'cancelled'), 500);
     select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
-    if locked.finished_at is not null then
-        return 'finished';
+    if locked.is_undoing then
+        -- The job winds down already. We only note a decision, so that a retry of its run leaves it alone.
+        answer := 'requested';
+        if locked.ends_as <> 'cancelled' or not is_decision then
+            return answer;
+        end if;
+    elsif locked.finished_at is not null or locked.ends_as is not null then
+        -- A job that has failed keeps its steps for a retry. To cancel it means to give it up, so that they are undone.
+        if not (gaia.has_skipped_step(locked) or is_decision and not locked.is_dropped
+            and (coalesce(locked.ends_as, locked.state) = 'discarded' or locked.state = 'indeterminate' and locked.steps_started > 0)
+            and gaia.needs_undo(locked)) then
+            return 'finished';
+        end if;
     end if;
-    -- If the job waits in a step, we do not end it yet. gaia.begin_undo lets it run once more, so that it can undo its steps.
-    if locked.waited_token = locked.token and locked.state <> 'running' and not locked.is_undoing then
-        locked.is_undoing := gaia.begin_undo(locked, the_reason);
+    answer := coalesce(answer, case when locked.key is null then 'noted' when locked.state = 'running' then 'requested' end);
+    if answer is null then
+        has_taken_effect := true;
+        answer := case when gaia.end_job(the_subsystem, the_key, 'cancelled', gaia.new_error('cancelled', 'cancelled', the_reason))
+            then 'cancelled' else 'requested' end;
     end if;
-    answer := case
-        when locked.key is null then 'noted' when locked.state = 'running' or locked.is_undoing then 'requested' else 'cancelled' end;
     if is_decision or answer <> 'cancelled' then
         insert into gaia.cancellation as earlier (subsystem, key, reason, is_decision, ended_job)
-        values (the_subsystem, the_key, the_reason, is_decision, answer = 'cancelled' or locked.is_undoing is true)
+        values (the_subsystem, the_key, the_reason, is_decision, has_taken_effect or locked.is_undoing is true)
         on conflict on constraint cancellation_pkey do update
         set is_decision = earlier.is_decision or excluded.is_decision, ended_job = excluded.ended_job
         where excluded.is_decision > earlier.is_decision or excluded.ended_job > earlier.ended_job;
-    end if;
-    if answer = 'cancelled' then
-        perform gaia.end_job(the_subsystem, the_key, 'cancelled', gaia.new_error('cancelled', 'cancelled', the_reason));
     end if;
     return answer;
 end $$;

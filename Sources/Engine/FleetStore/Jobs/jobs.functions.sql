@@ -27,6 +27,14 @@ language sql immutable as $$
         else 'other' end
 $$;
 
+-- Whether a job has stopped because its replay has skipped a recorded step, as after a deploy. It has done nothing unsafe, so any retry or
+-- cancellation can take it, although it is indeterminate.
+create or replace function gaia.has_skipped_step(job gaia.job) returns boolean
+language sql immutable as $$
+    select job.state = 'indeterminate' and job.ends_as is null and job.steps > 0 and job.steps_started = 0
+        and (gaia.last_error(job.errors)).code is not distinct from 'step.skipped'
+$$;
+
 -- Appends an error to a job's list of errors. A job can fail without end, for example if it is throttled every minute, and each update
 -- copies the whole list. So we keep at most 50 errors: the first one and the latest 49.
 create or replace function gaia.with_error(errors jsonb, error jsonb) returns jsonb

@@ -124,12 +124,27 @@ create table gaia.job (
     steps integer not null default 0,
     steps_started integer not null default 0,
     step_bytes bigint not null default 0,
+    -- How often a step or a wait has begun, including those that ran again. It tells which steps have followed which.
+    steps_begun integer not null default 0,
     -- When a retry gives a step a new idempotency key, its random suffix is kept here: {"label": 518302941}. The name '' means the job.
     revisions jsonb,
-    -- The token of the last attempt that ended because a step had to wait.
+    -- The job ran with an earlier payload, and was not refused. So no correction gives the job itself a new idempotency key.
+    keeps_key boolean not null default false,
+    -- The token of the last attempt that ended because a step had to wait. That releases the jobs that it has enqueued, so an attempt
+    -- whose job is ending does not count.
     waited_token bigint,
-    -- The job was cancelled while it waited in a step, and runs once more to undo its steps.
+    -- The token of the last attempt that has resumed a stopped group of branches. The next attempt follows it at once.
+    resumed_token bigint,
+    -- Not null if the job's end is decided, and it waits only for its children and undos: see winding.functions.sql. It will end in this
+    -- state, with `ending_error` or with `output`. With `ending_drops` it will be dropped. An indeterminate job keeps these columns.
+    ends_as gaia.job_state,
+    ending_error jsonb,
+    ending_drops boolean not null default false,
+    -- is_undoing: the job winds down, so its undos must run before it ends. is_replayed: the handler's replay that runs them has ended.
     is_undoing boolean not null default false,
+    is_replayed boolean not null default false,
+    -- The token of the last attempt whose final outcome gaia.defer_ending has taken over.
+    deferred_token bigint,
     -- True if a failover or a restore may have lost the record of steps that this job has run: see gaia.job_changed.
     steps_doubted boolean not null default false,
     -- is_called: a step of another job has called this job. is_child: such a call also created it, so it is stopped with its callers.

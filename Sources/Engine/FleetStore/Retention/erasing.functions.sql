@@ -66,6 +66,7 @@ begin
         new.output := case when new.output is not null then 'null' end;
         new.progress := null;
         new.errors := gaia.without_messages(new.errors);
+        new.ending_error := new.ending_error || '{"message": "(erased)"}';
         -- A request to cancel the job can have come before the job, and its reason can name the person.
         if tg_op = 'INSERT' then
             update gaia.cancellation set reason = '(erased)' where subsystem = new.subsystem and key = new.key;

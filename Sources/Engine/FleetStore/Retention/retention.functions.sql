@@ -23,6 +23,8 @@ language sql stable as $$
         exists (select from gaia.scheduled_by_key(job.subsystem, job.key))
         or exists (select from gaia.unpublished where key = job.key and subsystem = job.subsystem offset 0)
         or exists (select from gaia.backlog_by_key(job.subsystem, job.key))
+        -- The job has failed, and nobody has given it up yet, so its steps are not undone.
+        or job.state = 'discarded' and job.steps > 0 and not job.is_dropped and gaia.needs_undo(job)
         -- A dependent job that can still run needs the states and outputs of its upstream jobs.
         or exists (
             select from gaia.dependencies_on(job.subsystem || '/' || job.key) dependency,
@@ -44,7 +46,7 @@ language sql stable as $$
         or job.run is not null
             and (select checked_at < job.finished_at and check_at is not null from gaia.cron_result where run = job.run) is true
         -- A job that called this one is still waiting, and has not copied the result yet.
-        or job.is_called and exists (select from gaia.calls_of(job.subsystem, job.key) where state = 'waiting')
+        or job.is_called and exists (select from gaia.calls_of(job.subsystem, job.key) where state = 'waiting' or is_stopping)
         -- This job ran in place of a debounced job, and that job has not copied the result yet.
         or job.debounce is not null
             and exists (select from gaia.backlog where subsystem = job.subsystem and replaced_by = job.key offset 0)

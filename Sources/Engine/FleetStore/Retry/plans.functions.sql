@@ -10,18 +10,24 @@ declare
     step gaia.step;
     line gaia.retry_line;
     child gaia.job;
+    reopened constant text[] := array(select name from gaia.steps_to_reopen(stored, repeat) where stored.steps > 0);
 begin
     for step in select * from gaia.steps_of(stored.subsystem, stored.key) where stored.steps > 0 order by number loop
-        -- If the job failed while undoing its steps, a retry only continues the undo. So skip the wait that was cancelled.
-        continue when step.state = 'cancelled' and stored.state <> 'cancelled' and step.name <> all (repeat);
+        -- If the job winds down, a retry only runs its undos. Otherwise it runs none. Groups are no work of their own.
+        continue when step.name <> all (repeat) and (step.kind in ('all', 'first') or step.state = 'skipped' or case
+            when starts_with(step.name, 'undo:') then stored.ends_as is null
+            when stored.ends_as is not null then not gaia.is_done(step)
+            else step.state = 'withdrawn' and step.name <> all (reopened) end);
         select * into child from gaia.job where subsystem = step.child_subsystem and key = step.child_key;
         line.job := stored.subsystem || '/' || stored.key;
         line.step := step.name;
         line.action := case
             when step.name = any (repeat) then 'repeat'
-            when gaia.is_caught(step, stored.steps) then 'leave'
-            when step.state in ('succeeded', 'erased', 'too-large', 'removed') or child.state = 'succeeded' then 'keep' else 'run' end;
-        line.reason := case line.action when 'repeat' then step.state when 'leave' then 'caught' end;
+            when step.state in ('failed', 'timed-out') and step.name <> all (reopened) then 'leave'
+            when gaia.is_done(step) then case when step.name = any (reopened) then 'run' else 'keep' end
+            when child.state = 'succeeded' and step.began > 0 then 'keep' else 'run' end;
+        line.reason := case line.action
+            when 'repeat' then step.state when 'leave' then 'caught' when 'run' then case when gaia.is_done(step) then 'undone' end end;
         return next line;
         if line.action in ('run', 'repeat') and child.state in ('discarded', 'cancelled') then
             return next (child.subsystem || '/' || child.key, null, 'run', null, null)::gaia.retry_line;
@@ -58,19 +64,20 @@ begin
             -- The operator named this job, so we retry it even if a bulk retry would skip it. `reason` then says what the objection is.
             -- If work could be done twice, the action is 'repeat', and the operator must confirm it.
             line.reason := case
+                when stored.ends_as is not null or gaia.has_skipped_step(stored) then null
                 when stored.state = 'indeterminate' then stored.state
                 when gaia.may_have_run(stored) then 'may-have-run'
                 when stored.is_child and not gaia.is_wanted(stored, true) then 'caught' end;
             line.other := case when line.reason = 'caught' then stored.parent_subsystem || '/' || stored.parent_key end;
-            if line.reason is null then
+            if line.reason is null and stored.ends_as is null then
                 select 'compensated', other into line.reason, line.other from gaia.compensated(array[line.job], '{}') where job = line.job;
             end if;
             line.action := case when line.reason is null then 'run' else 'repeat' end;
-            if line.reason is null and gaia.goes_on_undoing(stored) then
+            if stored.ends_as is not null then
                 line.reason := 'undoing';
             elsif line.reason is null then
                 select * into line.reason, line.other from gaia.retry_objection(stored, false)
-                where reason in ('decided', 'dropped') or reason = 'handled' and other <> all (repeat);
+                where reason in ('decided', 'dropped');
             end if;
         end if;
         return next line;
@@ -98,7 +105,7 @@ begin
     )
     select job, null::text, case when reason is not null then 'leave' when is_repeated then 'repeat' else 'run' end,
         coalesce(reason, case
-            when not is_repeated then case when gaia.goes_on_undoing(stored) then 'undoing' end
+            when not is_repeated then null
             when gaia.is_not_needed((stored).state, (stored).errors) then 'not-needed'
             when (stored).is_cleanup and gaia.has_begun(stored) then 'clean-up' else (stored).state end), other
     from judged

@@ -6,7 +6,8 @@
 -- Whether the handler caught the failure of this step, ran other steps such as a refund, and then failed with the same error.
 create or replace function gaia.is_thrown_again(job gaia.job, step gaia.step) returns boolean
 language sql stable as $$
-    select (job.state = 'discarded' and gaia.is_caught(step, job.steps) and (gaia.last_error(job.errors)).step = step.name) is true
+    select (job.state = 'discarded' and step.state in ('failed', 'timed-out') and (gaia.last_error(job.errors)).step = step.name
+        and gaia.is_followed(step)) is true
 $$;
 
 -- Whether a job that must not be repeated was cancelled while its handler ran.
@@ -14,10 +15,6 @@ create or replace function gaia.may_have_run(job gaia.job) returns boolean
 language sql immutable as $$
     select job.state = 'cancelled' and not job.repeatable and coalesce((gaia.last_error(job.errors)).worker, '') <> ''
 $$;
-
--- Whether a job has stopped before it had undone all its steps. A retry then lets it finish undoing them.
-create or replace function gaia.goes_on_undoing(job gaia.job) returns boolean
-language sql immutable as $$ select job.is_undoing and job.state <> 'cancelled' $$;
 
 -- Returns the run whose cancellation does not keep a child from running again, or else `lifted_run`. A child that is called again leaves
 -- its cancelled run, and joins that of its caller.
@@ -32,7 +29,6 @@ create or replace function gaia.own_objection(
     stored gaia.job, is_named boolean, repeat text[], lifted_run text, out reason text, out other text)
 language plpgsql stable as $$
 declare
-    goes_on_undoing constant boolean := gaia.goes_on_undoing(stored);
     step gaia.step;
     child gaia.job;
 begin
@@ -42,31 +38,29 @@ begin
         when gaia.why_ended(stored.state, stored.errors) = 'withdrawn' then 'withdrawn'
         when stored.details_removed then 'details-removed'
         when stored.outlived and not gaia.is_run_kept(stored.run) then 'outlived'
-        when stored.run is distinct from lifted_run and not goes_on_undoing
+        when stored.run is distinct from lifted_run and stored.ends_as is null
             and gaia.run_cancel_reason(stored.run, stored.is_cleanup) is not null then 'run-cancelled'
         when is_named then null
-        when stored.state = 'indeterminate' then stored.state
+        when stored.state = 'indeterminate' and not gaia.has_skipped_step(stored) then stored.state
         when gaia.is_given_up(stored) then case stored.state when 'cancelled' then 'decided' else 'dropped' end
         when gaia.may_have_run(stored) then 'may-have-run' end;
     other := case when reason = 'run-cancelled' then stored.run end;
     if reason is not null or stored.steps = 0 then
         return;
     end if;
-    for step in select * from gaia.steps_of(stored.subsystem, stored.key) where state <> 'succeeded' order by number loop
-        if not is_named and gaia.is_thrown_again(stored, step) then
-            select 'handled', step.name into reason, other;
-            return;
-        end if;
-        if step.name <> all (repeat) then
-            reason := case
-                when step.state = 'started' then 'step-indeterminate'
-                when step.state = 'cancelled' and gaia.is_caught(step, stored.steps) and not goes_on_undoing then 'undone' end;
-            if reason is not null then
-                other := step.name;
-                return;
-            end if;
-            continue when gaia.is_caught(step, stored.steps) or step.state = 'cancelled' and goes_on_undoing;
-        end if;
+    select case past.state when 'started' then 'step-indeterminate' else 'handled' end, past.name into reason, other
+    from gaia.steps_of(stored.subsystem, stored.key) past
+    where (past.state = 'started' or gaia.is_thrown_again(stored, past)) and past.name <> all (repeat)
+    order by past.number limit 1;
+    if found then
+        return;
+    end if;
+    for step in
+        select * from gaia.steps_to_reopen(stored, repeat) where kind = 'call' and state <> 'succeeded'
+        union all
+        select * from gaia.steps_of(stored.subsystem, stored.key) where kind = 'call' and state = 'again' and stored.ends_as is null
+        order by number
+    loop
         select * into child from gaia.job
         where subsystem = step.child_subsystem and key = step.child_key and state in ('discarded', 'cancelled');
         continue when not found;
@@ -186,43 +180,6 @@ begin
     end if;
 end $$;
 
--- Prepares the steps of a locked job for its next attempt. The steps in `repeat` run again. A wait that has not succeeded runs again too,
--- unless the handler has caught its failure.
-create or replace function gaia.reopen_steps(locked gaia.job, repeat text[]) returns void
-language plpgsql as $$
-declare
-    past gaia.step;
-    revised pg_catalog.text[] := '{}';
-begin
-    for past in
-        select * from gaia.steps_of(locked.subsystem, locked.key)
-        where name = any (repeat) or state in ('waiting', 'failed', 'timed-out', 'cancelled')
-    loop
-        if past.name <> all (repeat) and (gaia.is_caught(past, locked.steps) or past.state = 'cancelled' and locked.state <> 'cancelled')
-        then
-            -- We keep this step. If its failure was caught, we store 0, so that gaia.is_caught stays true when we delete other steps.
-            update gaia.step set steps_before = 0
-            where key = past.key and subsystem = past.subsystem and name = past.name and gaia.is_caught(past, locked.steps);
-        elsif past.kind in ('call', 'sleep') and past.state in ('waiting', 'again', 'failed', 'cancelled') then
-            update gaia.step
-            set state = case kind when 'call' then 'again' else 'waiting' end, output = null, finished_at = null, awaited_by = null,
-                steps_before = null, is_stopping = false
-            where key = past.key and subsystem = past.subsystem and name = past.name;
-        else
-            delete from gaia.step where key = past.key and subsystem = past.subsystem and name = past.name;
-            -- Delete the signal that the step had read. Otherwise the step would read it again, and nobody could replace a bad signal.
-            delete from gaia.signal where past.kind = 'signal' and key = past.key and subsystem = past.subsystem and read_by = past.name;
-            -- Give the step a new idempotency key. An interrupted step keeps its key, so that the service it called recognises the repeat.
-            if past.kind in ('step', 'call') and past.state <> 'started' then
-                revised := revised || past.name;
-            end if;
-        end if;
-    end loop;
-    update gaia.job set revisions = gaia.with_revision(revisions, revised)
-    where subsystem = locked.subsystem and key = locked.key and revised <> '{}';
-    perform gaia.count_steps(locked.subsystem, locked.key);
-end $$;
-
 -- Locks these jobs together with the cancelled jobs that depend on them, which a retry can run again too. Call it before you lock any
 -- of them: a dependent can come earlier in the order of locks, and two retries would then wait for each other.
 create or replace function gaia.lock_for_retry(subsystems text[], keys text[]) returns void
@@ -265,6 +222,7 @@ declare
         select jsonb_object_agg(subsystem || '/' || key, number)
         from unnest(subsystems, keys) with ordinality given (subsystem, key, number));
     chosen pg_catalog.record;
+    corrected pg_catalog.text[];
     late pg_catalog.record;
     locked gaia.job;
     is_repeated boolean;
@@ -281,7 +239,7 @@ begin
             -- Another transaction can have retried a job that was not locked yet, so check its state again.
             select * from gaia.job
             where subsystem = judged.subsystem and key = judged.key and (state = 'cancelled' or judged.number is not null and (
-                state = 'discarded' or state = 'indeterminate' and is_named
+                state = 'discarded' or state = 'indeterminate' and (is_named or gaia.has_skipped_step(job))
                 or state = 'succeeded' and subsystem || '/' || key = any (repeated_jobs)))
             for no key update) job
         order by number, job.created_at, job.subsystem, job.key
@@ -289,6 +247,9 @@ begin
     if chosen.keys is null then
         return 0;
     end if;
+    corrected := array(
+        select subsystem || '/' || key from unnest(chosen.subsystems, chosen.keys, chosen.payloads) given (subsystem, key, payload)
+        where payload is not null);
 
     for locked in
         select job.* from unnest(chosen.subsystems, chosen.keys) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
@@ -297,15 +258,16 @@ begin
         if locked.steps > 0 then
             perform gaia.reopen_steps(locked, case
                 when is_repeated then array(select name from gaia.steps_of(locked.subsystem, locked.key))
-                when (locked.subsystem, locked.key) = (subsystems[1], keys[1]) then repeat else '{}' end);
+                when (locked.subsystem, locked.key) = (subsystems[1], keys[1]) then repeat else '{}' end,
+                locked.subsystem || '/' || locked.key = any (corrected));
         end if;
         delete from gaia.discarded_job where subsystem = locked.subsystem and key = locked.key;
-        if is_repeated or not gaia.goes_on_undoing(locked) then
+        if locked.ends_as is null and (is_named or locked.state <> 'indeterminate') then
             delete from gaia.cancellation where subsystem = locked.subsystem and key = locked.key;
         end if;
         -- A failover or a restore may have lost records of this job's steps, so the job stopped at a step that may have run. By retrying,
         -- the operator says that the step did not run. Then no later step ran either, and we can trust the records again.
-        if locked.steps_doubted and locked.state = 'indeterminate' then
+        if locked.steps_doubted and locked.state = 'indeterminate' and not gaia.has_skipped_step(locked) then
             update gaia.job set steps_doubted = false where subsystem = locked.subsystem and key = locked.key;
         end if;
     end loop;
@@ -334,7 +296,7 @@ begin
     for dependent in
         select * from unnest(subsystems, keys) given (subsystem, key)
         where exists (select from gaia.dependencies_of(given.subsystem, given.key))
-          and (select finished_at is null from gaia.job where subsystem = given.subsystem and key = given.key)
+          and (select finished_at is null and ends_as is null from gaia.job where subsystem = given.subsystem and key = given.key)
     loop
         update gaia.dependency set state = 'waiting', progress = 'busy', since = now(), is_detached = false
         where subsystem = dependent.subsystem and key = dependent.key and not is_call
@@ -363,14 +325,14 @@ begin
         when step.name is null or step.state in ('waiting', 'again') then format(
             '%s/%s has no result of a step ''%s'', so there is nothing to repeat: a step without a result runs anyway; see: %s',
             job.subsystem, job.key, left(given.name, 200), gaia.shell_command('gaia job steps %s', job.subsystem || '/' || job.key))
-        when step.state not in ('failed', 'cancelled') and not starts_with(step.child_key, 'call/') then format(
+        when step.state not in ('failed', 'withdrawn') and not gaia.is_undone(step) and not starts_with(step.child_key, 'call/') then format(
             'the step ''%s'' calls %s/%s by its key, and that job has succeeded; to do its work again, send a job with another key',
             step.name, step.child_subsystem, step.child_key) end)
     into flaw
     from unnest(repeat) given (name) left join gaia.steps_of(job.subsystem, job.key) step on step.name = given.name;
-    if flaw is null and gaia.goes_on_undoing(job)
-        and exists (select from gaia.steps_of(job.subsystem, job.key) where name = any (repeat) and state = 'cancelled') then
-        flaw := 'the job has failed while it undid its steps; let it finish that with a retry, and then repeat its wait';
+    if flaw is null and job.ends_as is not null and exists (select from unnest(repeat) name where not starts_with(name, 'undo:')) then
+        flaw := format('the job is ending, so only its undos can run; decide about its other steps with gaia job resolve; see: %s',
+            gaia.shell_command('gaia job explain %s', job.subsystem || '/' || job.key));
     end if;
     if flaw is not null and job.state in ('discarded', 'cancelled', 'indeterminate') then
         raise exception '%', flaw using errcode = 'invalid_parameter_value';
@@ -436,7 +398,7 @@ language sql stable as $$
             gaia.job_by_key(dependency.upstream_subsystem, dependency.upstream_key) upstream
         where dependency.plan_token is not null and upstream.state = 'succeeded')
     ) and (
-        is_undoing
+        ends_as is not null
         or state = 'running' and exists (select from gaia.cancellation_by_key(job.subsystem, job.key))
         -- A clean-up job without an `always` dependency was enqueued or called by another clean-up job, so the clean-up has begun.
         or is_cleanup and (gaia.has_begun(job) or not exists (select from gaia.dependencies_of(job.subsystem, job.key) where always)))
@@ -480,7 +442,7 @@ begin
     -- Otherwise a job that has become indeterminate would be cancelled as soon as an operator resolves its step.
     delete from gaia.cancellation where ctid = any (array(
         select (select ctid from gaia.cancellation where subsystem = job.subsystem and key = job.key and not is_decision)
-        from gaia.job where was_cancelled and run = the_run and not is_undoing));
+        from gaia.job where was_cancelled and run = the_run and ends_as is null));
     retried := gaia.run_again(stopped.subsystems, stopped.keys, false, repeat, 'run again with its run');
     -- Jobs that have not started may depend on the jobs that now run again, and must wait for them.
     perform gaia.wait_again(array_agg(subsystem), array_agg(key)) from gaia.job

@@ -13,44 +13,39 @@ package struct WrittenStep: Sendable {
 package struct StepWrites: Sendable {
     package var subsystems: [String] = [], keys: [String] = [], tokens: [Int64] = []
     package var verbs: [String] = [], names: [String] = [], values: [String?] = [], times: [Duration?] = []
-    /// For each write, the `sender` of ``StepStore/send(_:step:of:sender:on:)``.
+    package var options: [String?] = []
+    /// For each write, the `sender` of ``StepStore/send(_:step:options:of:sender:on:)``.
     package var senders: [[String]] = []
     /// Whether the statement skips locked jobs.
     package let isShared: Bool
 
-    fileprivate mutating func append(_ write: StepWrite, step name: String, of claim: ClaimID, sender: [String]) {
-        let (verb, value, time): (String, String?, Duration?) =
-            switch write {
-            case .record(let output, let took): ("record", output, took)
-            case .start(let use): ("start", "\(use)", nil)
-            case .forget(let use): ("forget", "\(use)", nil)
-            case .fail(let error): ("fail", error, nil)
-            case .sleep(let time): ("sleep", nil, time)
-            case .signal(let name, let time): ("signal", name, time)
-            case .call(let document): ("call", document, nil)
-            }
+    fileprivate mutating func append(
+        _ write: StepWrite, step name: String, options given: StepOptions, of claim: ClaimID, sender: [String]
+    ) {
         subsystems.append(claim.identity.subsystem)
         keys.append(claim.identity.key)
         tokens.append(claim.token)
-        verbs.append(verb)
+        verbs.append(write.verb)
         names.append(name)
-        values.append(value)
-        times.append(time)
+        values.append(write.value)
+        times.append(write.time)
+        options.append(given.json)
         senders.append(sender)
     }
 
     fileprivate var query: PostgresQuery<[WrittenStep]> {
         SQL.writeSteps(
             subsystems: subsystems, keys: keys, tokens: tokens, verbs: verbs, names: names, values: values,
-            times: times,
-            isShared: isShared)
+            times: times, options: options, isShared: isShared)
     }
 }
 
 /// Reads and writes the steps of running attempts. The steps of many jobs share a statement.
 package final class StepStore: Sendable {
     package typealias Statement = @Sendable (StepWrites) -> PostgresQuery<[WrittenStep]>
-    private typealias Request = (claim: ClaimID, name: String, write: StepWrite, sender: [String], server: String?)
+    private typealias Request = (
+        claim: ClaimID, name: String, write: StepWrite, options: StepOptions, sender: [String], server: String?
+    )
 
     private let store: FleetStore
     private let statement: Statement
@@ -62,39 +57,53 @@ package final class StepStore: Sendable {
         (self.store, self.statement, outputBytesMax) = (store, statement ?? { $0.query }, shared.outputBytesMax)
     }
 
-    /// The steps of a job that have ended, by the UTF-8 of their names.
-    package func finishedSteps(of job: JobIdentity) async throws -> [[UInt8]: (kind: StepKind, answer: StepAnswer)] {
+    /// All steps of a job, by the UTF-8 of their names.
+    package func recordedSteps(of job: JobIdentity) async throws -> [[UInt8]: RecordedStep] {
         let rows = try await retryingOnce {
-            try await store.pool.execute(SQL.finishedSteps(key: job.key, subsystem: job.subsystem))
+            try await store.pool.execute(SQL.recordedSteps(subsystem: job.subsystem, key: job.key))
         }
-        return try rows.reduce(into: [:]) { steps, row in
-            steps[Array(row.name.utf8)] = try (
-                StepKind(stored: row.kind), StepAnswer(row.state, row.output, step: row.name, of: job)
-            )
+        var steps: [[UInt8]: RecordedStep] = [:]
+        for row in rows {
+            steps[Array(row.name.utf8)] = try RecordedStep(
+                kind: StepKind(stored: row.kind),
+                answer: StepAnswer(row.state, row.output, failures: row.failures, step: row.name), number: row.number,
+                undo: row.undo.flatMap { StepUndo(rawValue: $0) }, isGuarded: row.isGuarded, isSkipped: row.isSkipped,
+                branch: row.branch, within: row.within)
         }
+        return steps
     }
 
     /// A repeat of the call changes nothing. The write goes on if the task is cancelled, so that no result of a step is lost.
     ///
     /// - Parameter server: nothing is written if the ledger is on another one: see ``EnqueuedJobs``.
     /// - Throws: `PostgresError`.
-    package func write(_ write: StepWrite, step name: String, of claim: ClaimID, on server: String? = nil) async throws
+    package func write(
+        _ write: StepWrite, step name: String, options: StepOptions = StepOptions(), of claim: ClaimID,
+        on server: String? = nil
+    ) async throws
         -> StepAnswer
     {
-        let row = try await send(write, step: name, of: claim, sender: [], on: server)
-        return try StepAnswer(row.answer, row.result, step: name, of: claim.identity)
+        let row = try await send(write, step: name, options: options, of: claim, sender: [], on: server)
+        var failures = 0
+        if row.answer == "retrying", let count = RawJSON(unchecked: row.result ?? "{}")["failures"] {
+            failures = Int(count.text) ?? 0
+        }
+        return try StepAnswer(row.answer, row.result, failures: failures, step: name)
     }
 
     /// The same for another statement.
     ///
     /// - Parameter sender: its further arguments.
-    package func send(_ write: StepWrite, step name: String, of claim: ClaimID, sender: [String], on server: String?)
+    package func send(
+        _ write: StepWrite, step name: String, options: StepOptions = StepOptions(), of claim: ClaimID,
+        sender: [String], on server: String?
+    )
         async throws -> WrittenStep
     {
         if let flaw = write.flaw(step: name, outputBytesMax: outputBytesMax) {
             return WrittenStep(answer: "invalid", result: flaw)
         }
-        let request = (claim, name, write, sender, server)
+        let request = (claim, name, write, options, sender, server)
         return try await Task {
             if write.isSentAlone { return try await retryingOnce { try await self.writeAlone(request) } }
             return try await merger.send(request, together: writeTogether, alone: writeAlone)
@@ -113,7 +122,8 @@ package final class StepStore: Sendable {
     private func execute(_ requests: [Request], isShared: Bool) async throws -> [WrittenStep] {
         var writes = StepWrites(isShared: isShared)
         for request in requests {
-            writes.append(request.write, step: request.name, of: request.claim, sender: request.sender)
+            writes.append(
+                request.write, step: request.name, options: request.options, of: request.claim, sender: request.sender)
         }
         let (query, servers) = (statement(writes), requests.compactMap(\.server))
         return try await store.pool.execute(
@@ -129,19 +139,23 @@ extension StepWrite {
     var endsBody: Bool {
         switch self {
         case .record, .fail: true
-        case .start, .forget, .sleep, .signal, .call: false
+        case .start, .forget, .sleep, .signal, .call, .declare, .skip, .stop, .resume, .first: false
         }
     }
 }
 
 extension StepAnswer {
     /// From the columns of `gaia.write_step`.
-    fileprivate init(_ answer: String, _ result: String?, step name: String, of job: JobIdentity) throws {
+    fileprivate init(_ answer: String, _ result: String?, failures: Int, step name: String) throws {
         switch answer {
         case "succeeded": self = .succeeded(output: result ?? "null")
         case "failed": self = .failed(error: result ?? "{}")
         case "timed-out": self = .timedOut
-        case "cancelled": self = .cancelled(reason: result.flatMap { RawJSON(unchecked: $0).string } ?? "")
+        case "withdrawn": self = .withdrawn
+        case "running": self = .running
+        case "retrying": self = .retrying(failures: failures)
+        case "again": self = .again
+        case "skipped": self = .skipped
         case "started": self = .started
         case "forgotten": self = .forgotten
         case "waiting": self = .waiting

@@ -39,7 +39,8 @@ begin
         return 'duplicate';
     end if;
     -- We check after the insert, so that a repeated signal gets 'duplicate' instead of one of these errors. An error undoes the insert.
-    if receiver.state in ('succeeded', 'discarded', 'cancelled') then
+    -- A job that has failed keeps the signal for its retry, unless it was dropped.
+    if receiver.state in ('succeeded', 'cancelled') or receiver.is_dropped then
         raise exception 'the signal ''%'' was not sent: % has ended as %', name, job, receiver.state
             using errcode = 'object_not_in_prerequisite_state', hint = case receiver.state
                 when 'succeeded' then 'check the key, or enqueue a new job' else 'retry the job, and then send the signal' end;

@@ -3,13 +3,6 @@
 -- Whoever changes the steps of a job locks that job's row first, and an attempt must also have the job's current token. So a new attempt
 -- sees every step that an older one will ever record. gaia.write_step takes that lock, and passes the row to its parts as `locked`.
 
-create or replace function gaia.steps_of(the_subsystem text, the_key text) returns setof gaia.step
-language sql stable as $$ select * from gaia.step where subsystem = the_subsystem and key = the_key offset 0 $$;
-
--- The steps that have called a job.
-create or replace function gaia.calls_of(the_subsystem text, the_key text) returns setof gaia.step
-language sql stable as $$ select * from gaia.step where child_subsystem = the_subsystem and child_key = the_key offset 0 $$;
-
 -- Returns the limits on one job's steps, signals and calls. `StepLimit` in Swift has the same numbers. We use plpgsql, because PostgreSQL
 -- would plan a `language sql` function again for every step.
 create or replace function gaia.step_limits(
@@ -43,30 +36,46 @@ create or replace function gaia.start_afresh(locked gaia.job) returns void
 language sql as $$ update gaia.job set attempt = 1, aged_from = now() where subsystem = locked.subsystem and key = locked.key $$;
 
 -- Validates a request to write a step, and returns an error message or null. `stored` is the step's current row, if it has one.
--- `is_new` is true if the request would add a row or replace `stored`.
+-- `is_new` is true if the step begins with this request.
 create or replace function gaia.flaw_in_step(
-    locked gaia.job, stored gaia.step, is_new boolean, verb text, the_kind text, the_name text, value text, bytes integer, time_ms bigint)
+    locked gaia.job, stored gaia.step, is_new boolean, verb text, the_kind text, the_name text, value text, bytes integer, time_ms bigint,
+    options jsonb)
 returns text
 language plpgsql stable as $$
 declare
     limits constant pg_catalog.record := gaia.step_limits();
+    is_undo constant boolean := starts_with(the_name, 'undo:');
 begin
     return coalesce(
-        gaia.flaw_in_step_name(the_name),
+        gaia.flaw_in_step_name(case when is_undo then substr(the_name, 6) else the_name end),
         case when verb = 'signal' then gaia.flaw_in_step_name(value) end,
         'the step ''' || the_name || ''' ' || case
-        when stored.kind <> the_kind then format('was recorded as a %s, and is a %s now; give it another name', stored.kind, the_kind)
-        when not is_new and stored.finished_at is not null or verb = 'forget' then null
+        when is_undo and (not locked.is_undoing or the_kind not in ('step', 'call') or verb in ('declare', 'skip')) then
+            'has a name that begins with ''undo:'', which is for the undos of a job that winds down; give it another name'
+        when stored.kind <> the_kind and not is_new
+            then format('was recorded as a %s, and is a %s now; give it another name', stored.kind, the_kind)
+        when options ->> 'undo' not in ('on-cancel', 'on-failure') or verb = 'declare' and options ->> 'undo' is null
+            then 'needs ''on-cancel'' or ''on-failure'' as its undo'
+        when options ->> 'undo' is not null and (is_undo or the_kind not in ('step', 'call'))
+            then 'cannot have an undo; only a step or a call can, and not another undo'
+        when options ->> 'undo' is not null and not locked.repeatable then
+            'cannot have an undo, because the job is not repeatable and so cannot be replayed; make the job repeatable, and mark single steps'
+        when options ->> 'undo' is not null and coalesce(options ->> 'within', stored.within) is not null then
+            'cannot have an undo, because it runs inside another step, which a replay does not run; declare the undo on the outer step'
+        when options ->> 'attempts' !~ '^[1-9]\d{0,8}$' then 'needs at least 1 attempt'
+        when locked.ends_as is not null and not is_undo and (stored.finished_at is null or verb in ('declare', 'skip', 'stop', 'resume'))
+            then 'cannot be written, because the job winds down; run only its undos, and then end the attempt'
+        when not is_new and stored.finished_at is not null or verb in ('forget', 'declare', 'skip', 'resume') then null
         when verb = 'signal' and locked.debounce is not null then
             'cannot wait for a signal, because the job is debounced and can be replaced; wait in a job that it enqueues'
-        when the_kind <> 'step' and not locked.repeatable then
+        when the_kind not in ('step', 'all') and not locked.repeatable then
             'cannot wait, because the job is not repeatable and would start again; make the job repeatable, and mark single steps instead'
         when bytes > limits.output_bytes then format(
             'has a result of %s bytes, and the limit is %s; store it elsewhere, and return a reference', bytes, limits.output_bytes)
         when verb = 'sleep' and time_ms is null or time_ms < 0 or the_kind <> 'step' and time_ms > gaia.to_ms('3660 days')
             then 'needs a time from 0 to 10 years'
-        -- A step that has begun must be able to finish, so we let it exceed the job's size limit. We refuse only beyond twice the limit.
-        when not is_new and (bytes = 0 or locked.step_bytes + bytes <= 2 * limits.total_bytes) then null
+        -- A step that has begun must be able to finish, and so must an undo. So we refuse them only beyond twice the job's size limit.
+        when (not is_new or is_undo) and (bytes = 0 or locked.step_bytes + bytes <= 2 * limits.total_bytes) then null
         when stored.number is null and locked.steps >= limits.steps
             then format('is one more than the limit of %s steps for a job; go on in a new job', limits.steps)
         when locked.step_bytes + bytes > limits.total_bytes then format(
@@ -74,11 +83,15 @@ begin
         end);
 end $$;
 
--- Handles a request that must not change a step's outcome: the step has already ended, or 'fail' arrives for a 'started' step.
+-- Handles a request that must not change a step's outcome: the step has already ended.
 -- Returns the stored state, or 'repeated' if the attempt that wrote the step now tries to record a different output.
-create or replace function gaia.replay_step(locked gaia.job, stored gaia.step, verb text, value text) returns text
+create or replace function gaia.replay_step(locked gaia.job, stored gaia.step, verb text, value text, the_undo text) returns text
 language plpgsql as $$
 begin
+    -- gaia.record_step knows of no undo, and a call can have ended before the deploy that gave it one.
+    if the_undo is not null and the_undo is distinct from stored.undo and locked.ends_as is null then
+        update gaia.step set undo = the_undo where key = locked.key and subsystem = locked.subsystem and name = stored.name;
+    end if;
     if stored.awaited_by = locked.token then
         update gaia.step set is_told = true where key = locked.key and subsystem = locked.subsystem and name = stored.name;
     end if;
@@ -89,122 +102,205 @@ begin
         else stored.state end;
 end $$;
 
--- Inserts a step's row for 'record', 'start' or 'fail', and returns the answer. `failed` is the old row if a failed step is tried again.
-create or replace function gaia.add_step(
-    locked gaia.job, failed gaia.step, verb text, the_name text, the_output text, bytes integer, time_ms bigint, the_use bigint)
-returns text
+-- Returns the row of a step that begins now, without storing it. `stored` is its old row, if it runs again. The caller sets its state.
+create or replace function gaia.begun_step(locked gaia.job, stored gaia.step, the_kind text, the_name text, options jsonb) returns gaia.step
+language plpgsql stable as $$
+declare
+    step gaia.step;
+begin
+    step.subsystem := locked.subsystem;
+    step.key := locked.key;
+    step.name := the_name;
+    step.kind := the_kind;
+    step.number := coalesce(stored.number, locked.steps + 1);
+    step.began := case when stored.state in ('running', 'retrying') then stored.began else locked.steps_begun + 1 end;
+    step.token := locked.token;
+    step.started_at := case when stored.state in ('running', 'retrying') then stored.started_at else now() end;
+    step.within := options ->> 'within';
+    step.is_in_doubt := gaia.is_uncertain(stored) is true;
+    -- A deploy may have removed the undo. If an earlier try may have had its effect, somebody must still look at that.
+    step.undo := coalesce(options ->> 'undo', case when step.is_in_doubt then stored.undo end);
+    step.keeps_key := stored.keeps_key is true;
+    step.failures := coalesce(stored.failures, 0);
+    step.is_rerun := stored.name is not null;
+    step.use_number := 1;
+    step.is_repeatable := true;
+    step.can_resume := false;
+    step.is_stopping := false;
+    step.is_skipped := false;
+    step.is_told := false;
+    return step;
+end $$;
+
+-- Stores `step` in place of `stored`, which is all nulls if there is no row yet, and updates the counters of the job. If the step has
+-- ended, the job has made progress, so we reset its attempt count and age.
+create or replace function gaia.store_step(locked gaia.job, stored gaia.step, step gaia.step) returns void
+language plpgsql as $$
+begin
+    if stored.name is not null then
+        delete from gaia.step old where old.key = locked.key and old.subsystem = locked.subsystem and old.name = stored.name;
+    end if;
+    insert into gaia.step select (store_step.step).*;
+    update gaia.job
+    set steps = greatest(steps, step.number), steps_begun = greatest(steps_begun, step.began),
+        steps_started = steps_started + (step.state = 'started')::integer - (stored.state is not distinct from 'started')::integer,
+        step_bytes = step_bytes + coalesce(octet_length(step.output), 0) - coalesce(octet_length(stored.output), 0),
+        attempt = case when step.finished_at is null then attempt else 1 end,
+        aged_from = case when step.finished_at is null then aged_from else now() end
+    where subsystem = locked.subsystem and key = locked.key;
+end $$;
+
+-- Returns a step after its body has failed with `error`, without storing it. `options` has the step's retry policy.
+create or replace function gaia.failed_step(locked gaia.job, step gaia.step, error text, options jsonb) returns gaia.step
+language plpgsql stable as $$
+declare
+    error_kind constant pg_catalog.text := gaia.readable_json(error) ->> 'kind';
+    had_no_effect constant boolean := (options -> 'had_no_effect' = 'true' and error_kind <> 'unsafe') is true;
+begin
+    step.failures := step.failures + 1;
+    step.failed_token := locked.token;
+    step.attempts_max := coalesce((options ->> 'attempts')::integer, locked.attempts_max);
+    step.backoff := options ->> 'backoff';
+    -- A service that knows the key answers a repeat as it answered the first request. So its refusal also settles the earlier tries.
+    step.is_in_doubt := not had_no_effect or step.is_in_doubt and (error_kind is distinct from 'permanent' or step.keeps_key);
+    step.state := case
+        when error_kind = 'unsafe' or not had_no_effect and not (step.is_repeatable and locked.repeatable) then 'started'
+        when error_kind = 'permanent' or step.failures >= step.attempts_max then 'failed'
+        else 'retrying' end;
+    step.output := case when step.state <> 'started' then error end;
+    return step;
+end $$;
+
+-- Applies 'forget' to a step that has not ended. The step need not exist.
+create or replace function gaia.forget_step(locked gaia.job, stored gaia.step, the_use bigint) returns void
 language plpgsql as $$
 declare
-    new_state constant pg_catalog.text := case verb when 'record' then 'succeeded' when 'start' then 'started' else 'failed' end;
+    step gaia.step := stored;
 begin
-    if failed.number is not null then
-        delete from gaia.step where key = locked.key and subsystem = locked.subsystem and name = the_name;
+    if (stored.state in ('running', 'started') and stored.token = locked.token and stored.use_number <= the_use) is not true then
+        return;
+    elsif stored.is_rerun then
+        step.state := 'again';
+        step.use_number := the_use;
+        perform gaia.store_step(locked, stored, step);
+        return;
     end if;
-    insert into gaia.step (subsystem, key, name, number, kind, state, token, output, started_at, finished_at, use_number, steps_before)
-    values (
-        locked.subsystem, locked.key, the_name, coalesce(failed.number, locked.steps + 1), 'step', new_state, locked.token, the_output,
-        -- 'record' arrives after the step has run, so it started `time_ms` ago, but not before the claim. 1e13 prevents an overflow.
-        case verb when 'record' then now() - least(gaia.from_ms(least(coalesce(time_ms, 0), 1e13)), now() - locked.claimed_at)
-            else now() end,
-        case when the_output is not null then now() end, the_use, case verb when 'fail' then 0 end);
+    delete from gaia.step old where old.key = locked.key and old.subsystem = locked.subsystem and old.name = stored.name;
+    -- If this was the job's last step, free its number. Otherwise a step that is throttled again and again would use up the step limit.
     update gaia.job
-    set steps = steps + (failed.number is null)::integer, step_bytes = step_bytes + bytes - coalesce(octet_length(failed.output), 0),
-        steps_started = steps_started + (verb = 'start')::integer,
-        attempt = case verb when 'record' then 1 else attempt end, aged_from = case verb when 'record' then now() else aged_from end
+    set steps_started = steps_started - (stored.state = 'started')::integer, steps = steps - (steps = stored.number)::integer
     where subsystem = locked.subsystem and key = locked.key;
-    if verb = 'start' and locked.steps_doubted then
-        perform gaia.end_job(locked.subsystem, locked.key, 'indeterminate', gaia.new_error('unsafe', 'step.indeterminate', format(
-            'the step ''%s'' may have run before a failover or a restore, and must not be repeated', the_name)));
-        return 'stale';
-    end if;
-    return new_state;
 end $$;
 
--- Applies 'record', 'start' or 'forget' to a step that has begun and has no result, and returns the answer. For 'forget', the step need
--- not exist.
-create or replace function gaia.update_started_step(locked gaia.job, started gaia.step, verb text, the_output text, the_use bigint)
-returns text
-language plpgsql as $$
-begin
-    if verb = 'record' then
-        update gaia.step set state = 'succeeded', output = the_output, finished_at = now()
-        where key = locked.key and subsystem = locked.subsystem and name = started.name;
-        update gaia.job
-        set step_bytes = step_bytes + octet_length(the_output), steps_started = steps_started - 1, attempt = 1, aged_from = now()
-        where subsystem = locked.subsystem and key = locked.key;
-    elsif verb = 'start' and started.use_number < the_use then
-        update gaia.step set use_number = the_use where key = locked.key and subsystem = locked.subsystem and name = started.name;
-    elsif verb = 'forget' and started.use_number <= the_use then
-        delete from gaia.step where key = locked.key and subsystem = locked.subsystem and name = started.name;
-        -- If this was the job's last step, free its number. Otherwise a step that is throttled again and again would use up the step limit.
-        update gaia.job set steps_started = steps_started - 1, steps = steps - (steps = started.number)::integer
-        where subsystem = locked.subsystem and key = locked.key;
-    end if;
-    return case verb when 'record' then 'succeeded' when 'start' then 'started' else 'forgotten' end;
-end $$;
-
--- Starts or continues a step that waits: a 'sleep', a 'signal' or a 'call'. If what it waits for has already happened, it ends at once.
-create or replace function gaia.write_wait(
-    locked gaia.job, stored gaia.step, is_new boolean, verb text, the_name text, value text, time_ms bigint,
+-- Applies 'record', 'start' or 'fail' to a step that has not ended.
+create or replace function gaia.write_body(
+    locked gaia.job, stored gaia.step, verb text, the_name text, value text, time_ms bigint, options jsonb,
     out answer text, out result text)
 language plpgsql as $$
 declare
-    the_signal constant pg_catalog.text := case verb when 'signal' then value end;
-    flaw pg_catalog.text;
+    -- This attempt has announced the step, and the request is about that try.
+    has_begun constant boolean := (stored.state = 'started' or stored.state = 'running' and stored.token = locked.token) is true;
+    step gaia.step := stored;
 begin
-    -- A cancelled job that is undoing its steps must finish. So we let it wait for calls, but cancel any sleep or wait for a signal.
-    answer := case when locked.is_undoing and verb <> 'call' then 'cancelled' else 'waiting' end;
-    result := case answer when 'cancelled' then to_json(gaia.undo_reason(locked))::text end;
-    if is_new and verb = 'call' then
-        select * into stored.child_subsystem, stored.child_key, flaw
-        from gaia.start_child(locked, the_name, value::jsonb, stored.state is not distinct from 'again');
-        if flaw is not null or stored.child_key is null then
-            answer := case when flaw is null then 'stale' else 'invalid' end;
-            result := 'the step ''' || the_name || ''' cannot call its job: ' || flaw;
-            return;
+    if stored.failed_token = locked.token and verb <> 'record' then
+        -- The request is a repeat, or a late copy. A step fails at most once in an attempt.
+        null;
+    elsif verb = 'start' and stored.state = 'again' and stored.token = locked.token and stored.use_number >= value::bigint then
+        step.state := 'forgotten';
+    else
+        if not has_begun then
+            step := gaia.begun_step(locked, stored, 'step', the_name, options);
         end if;
-        delete from gaia.step where stored.number is not null and key = locked.key and subsystem = locked.subsystem and name = the_name;
+        step.undo := coalesce(options ->> 'undo', step.undo);
+        if verb = 'start' then
+            step.use_number := case when has_begun then greatest(step.use_number, value::bigint) else value::bigint end;
+            if not has_begun then
+                step.is_repeatable := (options -> 'repeatable' = 'true' and locked.repeatable) is true;
+                step.state := case when step.is_repeatable then 'running' else 'started' end;
+            end if;
+        elsif verb = 'fail' then
+            step := gaia.failed_step(locked, step, value, options);
+        else
+            step.state := 'succeeded';
+            step.output := value;
+            step.is_in_doubt := false;
+            -- 'record' arrives after the step has run, so it started `time_ms` ago, but not before the claim. 1e13 prevents an overflow.
+            step.started_at := case when has_begun then step.started_at else least(
+                step.started_at, now() - least(gaia.from_ms(least(coalesce(time_ms, 0), 1e13)), now() - locked.claimed_at)) end;
+        end if;
+        if step.state in ('succeeded', 'failed') then
+            step.finished_at := now();
+            step.steps_before := greatest(locked.steps_begun, step.began);
+        end if;
+        perform gaia.store_step(locked, stored, step);
     end if;
-    if is_new then
-        insert into gaia.step (
-            subsystem, key, name, number, kind, state, token, output, signal, child_subsystem, child_key, started_at, until, finished_at,
-            steps_before)
-        values (
-            locked.subsystem, locked.key, the_name, coalesce(stored.number, locked.steps + 1), verb, answer, locked.token, result,
-            the_signal, stored.child_subsystem, stored.child_key, now(), case when verb <> 'call' then now() + gaia.from_ms(time_ms) end,
-            case answer when 'cancelled' then now() end, case answer when 'cancelled' then locked.steps + 1 end);
-        update gaia.job
-        set steps = steps + (stored.number is null)::integer, step_bytes = step_bytes - coalesce(octet_length(stored.output), 0)
-        where subsystem = locked.subsystem and key = locked.key;
-    elsif answer = 'waiting' then
-        update gaia.step set token = locked.token, signal = the_signal
-        where key = locked.key and subsystem = locked.subsystem and name = the_name;
+    answer := step.state;
+    result := case answer
+        when 'retrying' then (gaia.readable_json(step.output)::jsonb || jsonb_build_object('failures', step.failures))::text
+        when 'withdrawn' then null else step.output end;
+    if verb = 'start' and answer = 'started' and not has_begun and locked.steps_doubted then
+        perform gaia.store_end(locked.subsystem, locked.key, 'indeterminate', gaia.new_error('unsafe', 'step.indeterminate', format(
+            'the step ''%s'' may have run before a failover or a restore, and must not be repeated', the_name)));
+        answer := 'stale';
     end if;
-    if answer = 'waiting' then
-        perform gaia.end_waits(locked, the_name);
-        update gaia.step
-        set awaited_by = case when state = 'waiting' or awaited_by = locked.token then locked.token end, is_told = state <> 'waiting'
-        where key = locked.key and subsystem = locked.subsystem and name = the_name
-        returning state, output into answer, result;
+end $$;
+
+-- Lets a locked job go on without one of its steps. The step needs no undo, a replay need not reach it, and if it has no result, it has
+-- had no effect.
+create or replace function gaia.skip_step(locked gaia.job, the_name text) returns void
+language plpgsql as $$
+begin
+    perform gaia.withdraw_waits(locked, array[the_name]);
+    update gaia.step
+    set is_skipped = finished_at is not null, is_in_doubt = false, keeps_key = false, failures = 0,
+        state = case when finished_at is null then 'skipped' else state end, output = case when finished_at is not null then output end
+    where key = locked.key and subsystem = locked.subsystem and name = the_name;
+    perform gaia.count_steps(locked.subsystem, locked.key);
+end $$;
+
+-- Applies 'declare' or 'skip', with which a handler tells us what a deploy has changed.
+create or replace function gaia.write_change(
+    locked gaia.job, stored gaia.step, verb text, the_name text, the_undo text, out answer text, out result text)
+language plpgsql as $$
+begin
+    result := 'the step ''' || the_name || ''' ' || case
+        when verb = 'declare' then case when stored.name is null then 'has no record, so there is nothing to declare an undo for' end
+        when gaia.is_outstanding(stored) or stored.undo is not null and gaia.is_uncertain(stored) or stored.state = 'started' then
+            'cannot be removed, because it may still have to be undone; keep it in the handler, or let an operator skip it' end;
+    if result is not null then
+        answer := 'invalid';
+        return;
+    elsif verb = 'declare' then
+        update gaia.step set undo = the_undo where key = locked.key and subsystem = locked.subsystem and name = the_name;
+    elsif stored.kind not in ('all', 'first') then
+        perform gaia.skip_step(locked, the_name);
     end if;
-    if answer <> 'waiting' then
-        perform gaia.start_afresh(locked);
+    select state, output into answer, result from gaia.step_by_name(locked.subsystem, locked.key, the_name);
+    if answer = 'retrying' then
+        result := (gaia.readable_json(result)::jsonb || jsonb_build_object('failures', stored.failures))::text;
     end if;
+    answer := coalesce(answer, 'skipped');
 end $$;
 
 -- Applies one request of a running attempt to a step. A repeat of the request changes nothing. A request that has timed out in the worker
 -- can still arrive after later ones. So an attempt never clears its own `awaited_by`, and 'forget' ignores a 'start' with a higher number.
 --
---   verb       value                    time_ms
---   'record'   the output               how long the step took
---   'start'    a number                                              announces a step that must not run twice
---   'forget'   the same number                                       takes that 'start' back: the step has had no effect
---   'fail'     the error                                             the step or the wait has failed, and the handler goes on
---   'sleep'                             how long
---   'signal'   the name of the signal   the longest wait, or null
+--   verb       value                          time_ms
+--   'record'   the output                     how long the step took
+--   'start'    a number                                                   announces a step that must not run twice, or that has an undo
+--   'forget'   the same number                                            takes that 'start' back: the step has had no effect
+--   'fail'     the error                                                  the body has thrown: see gaia.failed_step
+--   'sleep'                                   how long
+--   'signal'   the name of the signal         the longest wait, or null
 --   'call'     a job document
+--   'declare'                                                             a deploy has given a recorded step an undo
+--   'skip'                                                                a deploy has removed the step
+--   'stop'     {"branch": 0, "steps": [...]}                              a branch of `all` has thrown
+--   'resume'                                                              that branch has returned in a replay
+--   'first'    the names of the waits                                     picks the wait that was over first
 --
--- `answer` is the state of the step, with its `result`. Otherwise nothing was written, and `answer` is
+-- `options` is null, or JSON with any of the members undo, repeatable (for 'start'), within, and for 'fail' attempts, backoff and
+-- had_no_effect. `answer` is the state of the step, with its `result`. Otherwise nothing was written, and `answer` is
 -- - 'forgotten', after 'forget';
 -- - 'repeated': this attempt has recorded another output, which is in `result`;
 -- - 'stale': the token no longer owns the job. That is also the answer if 'start' has made the job indeterminate: see gaia.job_changed;
@@ -213,12 +309,12 @@ end $$;
 -- - 'invalid': `result` says why.
 create or replace function gaia.write_step(
     the_subsystem text, the_key text, the_token bigint, verb text, the_name text, value text, time_ms bigint, is_shared boolean,
-    out answer text, out result text)
+    options text default null, out answer text, out result text)
 language plpgsql as $$
 declare
-    the_kind constant pg_catalog.text := case when verb in ('record', 'start', 'forget', 'fail') then 'step' else verb end;
     bytes constant integer := case when verb in ('record', 'fail') then octet_length(value) else 0 end;
-    the_use constant bigint := case when verb in ('start', 'forget') then value::bigint else 1 end;
+    given constant pg_catalog.jsonb := options::jsonb;
+    the_kind pg_catalog.text;
     locked gaia.job;
     stored gaia.step;
     is_new boolean;
@@ -236,31 +332,32 @@ begin
     if locked.steps > 0 then
         select * into stored from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
     end if;
-    if verb = 'fail' and stored.kind <> 'step' then
-        -- The handler has caught the failure of a wait. We mark it as caught (see gaia.is_caught), so that a retry does not wait again.
-        update gaia.step set steps_before = 0
-        where key = the_key and subsystem = the_subsystem and name = the_name and state in ('failed', 'timed-out');
-        select stored.state, stored.output into answer, result;
-        return;
+    the_kind := case when verb in ('record', 'start', 'forget', 'fail') then 'step' when verb in ('stop', 'resume') then 'all'
+        when verb in ('declare', 'skip') then coalesce(stored.kind, 'step') else verb end;
+    is_new := stored.name is null or stored.state in ('again', 'skipped') and the_kind not in ('all', 'first');
+    result := gaia.flaw_in_step(locked, stored, is_new, verb, the_kind, the_name, value, bytes, time_ms, given);
+    if result is null and is_new and starts_with(the_name, 'undo:') then
+        select format('the step ''%s'' needs no undo, so ''%s'' must not run', substr(the_name, 6), the_name) into result
+        where not exists (select from gaia.step_by_name(the_subsystem, the_key, substr(the_name, 6)) step where gaia.is_outstanding(step));
     end if;
-    -- We need a new row if the step has none, or if a call or a failed step runs again. The new row then takes the old row's number.
-    is_new := stored.name is null or stored.state = 'again' and verb = 'call'
-        or stored.state = 'failed' and stored.kind = 'step' and verb in ('record', 'start');
-    result := gaia.flaw_in_step(locked, stored, is_new, verb, the_kind, the_name, value, bytes, time_ms);
     if result is not null then
         answer := 'invalid';
-    elsif not is_new and (stored.finished_at is not null or verb = 'fail') then
-        answer := gaia.replay_step(locked, stored, verb, value);
+    elsif verb in ('declare', 'skip') then
+        select * into answer, result from gaia.write_change(locked, stored, verb, the_name, given ->> 'undo');
+    elsif the_kind in ('all', 'first') then
+        select * into answer, result from gaia.write_group(locked, stored, verb, the_name, value::jsonb);
+    elsif stored.state = 'withdrawn' then
+        answer := stored.state;
+    elsif stored.finished_at is not null then
+        answer := gaia.replay_step(locked, stored, verb, value, given ->> 'undo');
         result := stored.output;
-    elsif the_kind <> 'step' then
-        select * into answer, result from gaia.write_wait(locked, stored, is_new, verb, the_name, value, time_ms);
+    elsif verb = 'forget' then
+        perform gaia.forget_step(locked, stored, value::bigint);
+        answer := 'forgotten';
+    elsif the_kind = 'step' then
+        select * into answer, result from gaia.write_body(locked, stored, verb, the_name, value, time_ms, given);
     else
-        result := case when verb in ('record', 'fail') then value end;
-        if is_new and verb <> 'forget' then
-            answer := gaia.add_step(locked, stored, verb, the_name, result, bytes, time_ms, the_use);
-        else
-            answer := gaia.update_started_step(locked, stored, verb, result, the_use);
-        end if;
+        select * into answer, result from gaia.write_wait(locked, stored, is_new, verb, the_name, value, time_ms, given);
     end if;
 end $$;
 
@@ -317,10 +414,21 @@ begin
     where subsystem = the_subsystem and key = the_key;
 end $$;
 
--- Whether the handler has caught the failure of this step, and gone on to another step. A retry does not run such a step again.
--- `steps` is the number of steps that the job has now.
-create or replace function gaia.is_caught(step gaia.step, steps integer) returns boolean
-language sql immutable as $$ select coalesce(step.steps_before < steps, false) $$;
+-- Lets these steps of a locked job run again. They keep their rows, so that they are not new to a replay. A sleep keeps its end. A group
+-- loses its row, because a replay that finds the row follows only the chosen branch.
+create or replace function gaia.reopen_rows(locked gaia.job, names text[]) returns void
+language plpgsql as $$
+begin
+    delete from gaia.step
+    where key = locked.key and subsystem = locked.subsystem and name in (select unnest(names)) and kind in ('all', 'first');
+    update gaia.step
+    set state = 'again', output = null, finished_at = null, steps_before = null, awaited_by = null, is_told = false, member_of = null,
+        is_stopping = false, is_skipped = false, failures = 0, failed_token = null, use_number = 0,
+        -- An operator repeats an at-most-once step only if it has had no effect, or if its effect does not matter.
+        is_in_doubt = state <> 'started' and gaia.is_uncertain(step)
+    where key = locked.key and subsystem = locked.subsystem and name in (select unnest(names));
+    perform gaia.count_steps(locked.subsystem, locked.key);
+end $$;
 
 -- Removes the texts of an erased job from its log, its steps, its signals and the steps that have called it.
 create or replace function gaia.erase_steps(job gaia.job) returns void
@@ -328,9 +436,9 @@ language plpgsql as $$
 begin
     delete from gaia.job_log where key = job.key and subsystem = job.subsystem;
     update gaia.step set state = 'erased', output = null
-    where key = job.key and subsystem = job.subsystem and state = 'succeeded' and output <> 'null';
+    where key = job.key and subsystem = job.subsystem and state = 'succeeded' and output <> 'null' and kind not in ('all', 'first');
     update gaia.step set output = gaia.erased_output(state, output)
-    where key = job.key and subsystem = job.subsystem and output <> gaia.erased_output(state, output);
+    where key = job.key and subsystem = job.subsystem and output <> gaia.erased_output(state, output) and kind not in ('all', 'first');
     update gaia.signal set payload = null where key = job.key and subsystem = job.subsystem and payload <> 'null';
     if job.is_called then
         update gaia.step set output = gaia.erased_output(state, output)

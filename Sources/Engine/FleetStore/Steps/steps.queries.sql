@@ -2,16 +2,22 @@
 
 -- name: writeSteps :many
 -- returns: WrittenStep
--- null: result, @values[], @times_ms[]
+-- null: result, @values[], @times_ms[], @options[]
 -- If @is_shared is true, we skip locked jobs.
 select answer, result
-from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @verbs::text[], @names::text[], @values::text[], @times_ms::int8[])
-    with ordinality as given (subsystem, key, token, verb, name, value, time_ms, number),
-    gaia.write_step(subsystem, key, token, verb, name, value, time_ms, @is_shared::bool)
+from unnest(
+    @subsystems::text[], @keys::text[], @tokens::int8[], @verbs::text[], @names::text[], @values::text[], @times_ms::int8[],
+    @options::text[]) with ordinality as given (subsystem, key, token, verb, name, value, time_ms, options, number),
+    gaia.write_step(subsystem, key, token, verb, name, value, time_ms, @is_shared::bool, options)
 order by number;
 
--- name: finishedSteps :many
-select name, kind, state, output from gaia.step where key = @key and subsystem = @subsystem and finished_at is not null;
+-- name: recordedSteps :many
+-- null: branch
+select step.name, step.kind, step.state, step.output, step.number, step.undo, step.within, step.failures, step.is_skipped,
+    gaia.is_guarded(step, job) as is_guarded,
+    case when step.kind in ('all', 'first') then (step.output::json ->> 'branch')::int4 end as branch
+from gaia.job, gaia.step
+where job.subsystem = @subsystem and job.key = @key and step.subsystem = @subsystem and step.key = @key;
 
 -- name: sendSignal :one
 -- @job is SUBSYSTEM/KEY.

@@ -8,23 +8,54 @@ create table gaia.step (
     subsystem text not null,
     key text not null,
     name text not null,
-    -- The step's position in its job. A step that runs again keeps it, unless a retry has deleted the step.
+    -- The step's position in its job. A step that runs again keeps it. The undo of the step NAME is a step with the name undo:NAME.
     number integer not null,
-    kind text not null check (kind in ('step', 'sleep', 'signal', 'call')),
+    -- 'all' and 'first' are groups of branches: see branches.functions.sql.
+    kind text not null check (kind in ('step', 'sleep', 'signal', 'call', 'all', 'first')),
+    -- 'running': a repeatable step with an undo has begun, and has no result yet.
     -- 'started': the step has begun, has no result yet, and must not run twice.
-    -- 'failed': its child has failed, or its body threw an error that the handler caught.
+    -- 'retrying': its body has failed, and it has attempts left.
+    -- 'failed': its body has failed for good, or its child has failed.
     -- 'timed-out': no signal came in time.
-    -- 'cancelled': the job was cancelled in this wait.
-    -- 'again': the job was retried, and this step must call its child again.
+    -- 'withdrawn': the job no longer waits for it, because the job has ended or another branch was chosen.
+    -- 'again': the step must run again, for example after a retry. It is not a new step: see gaia.is_guarded.
+    -- 'skipped': it had no result, and the job goes on without it. If the handler still reaches it, it runs again.
     -- 'erased': it had succeeded, and its output was erased with a person.
     -- 'too-large': the result of this wait would exceed the job's size limit for step results.
     -- 'removed': its child had succeeded long before the call, and retention had removed the output.
     state text not null check (state in (
-        'started', 'waiting', 'succeeded', 'failed', 'timed-out', 'cancelled', 'again', 'erased', 'too-large', 'removed')),
-    -- How many steps the job had when this one ended without success. If the job has more now, the handler has caught the failure.
+        'running', 'started', 'retrying', 'waiting', 'succeeded', 'failed', 'timed-out', 'withdrawn', 'again', 'skipped', 'erased',
+        'too-large', 'removed')),
+    -- The job's `steps_begun` when this step last began, and when it ended: see gaia.followers. `began` is 0 for a group, and for a step
+    -- that was undone and has not run again.
+    began integer not null default 0,
     steps_before integer,
-    -- For a call: its job was cancelled or has passed its deadline, and the leader must still stop the child.
+    -- The step in whose body this one has run.
+    within text,
+    -- The group that has withdrawn this step, or the `first` that it has won.
+    member_of text,
+    -- For a stopped `all`: an operator has repeated a step since, so the group can go on although other steps have followed it.
+    can_resume boolean not null default false,
+    -- For a call: the job no longer waits for the result, and the leader must still stop the child.
     is_stopping boolean not null default false,
+
+    -- Not null if the step has an undo. With 'on-failure', the undo also runs if the job fails for good.
+    undo text check (undo in ('on-cancel', 'on-failure')),
+    is_repeatable boolean not null default true,
+    -- Some try of the step may have had its effect: it was interrupted, or it failed without a definite refusal.
+    is_in_doubt boolean not null default false,
+    -- The step was tried with an earlier payload of the job, and not refused. So no correction gives it a new idempotency key.
+    keeps_key boolean not null default false,
+    -- The step has ended, but it needs no undo, and a replay need not reach it.
+    is_skipped boolean not null default false,
+    -- How often its body has failed, and the token of the last attempt that reported a failure. Then the policy that came with it.
+    failures integer not null default 0,
+    failed_token bigint,
+    attempts_max integer,
+    backoff text,
+    -- The step had this row before its current try, so 'forget' must not delete it.
+    is_rerun boolean not null default false,
+
     -- Fencing tokens. `token`: the last attempt that wrote the step. `awaited_by`: the last attempt that we told to wait for it.
     token bigint not null,
     awaited_by bigint,
@@ -32,7 +63,7 @@ create table gaia.step (
     is_told boolean not null default false,
     -- Requests can arrive out of order, so an attempt numbers each 'start'. We keep the highest, and ignore a 'forget' with a lower one.
     use_number bigint not null default 1,
-    -- JSON: the result, the payload of the signal, or the output or the error of the child.
+    -- JSON: the result or the error of the body or of the child, the payload of the signal, or the chosen branch of a group.
     output text,
     signal text,
     child_subsystem text,

@@ -25,7 +25,7 @@ create or replace function gaia.step_wait_of(the_subsystem text, the_key text) r
 language plpgsql stable as $$
 begin
     return (
-        select case when bool_or(kind = 'signal') then 'awaiting-signal' when bool_or(kind = 'call') then 'awaiting-call'
+        select case when bool_or(kind = 'signal') then 'awaiting-signal' when bool_or(kind <> 'sleep') then 'awaiting-call'
             when count(*) > 0 then 'sleeping' end
         from gaia.awaited_steps(the_subsystem, the_key));
 end $$;
@@ -48,7 +48,13 @@ begin
         select * from gaia.step where only_name is null and key = locked.key and subsystem = locked.subsystem and state = 'waiting'
         order by number
     loop
-        if wait.kind = 'call' then
+        if wait.kind in ('all', 'first') then
+            -- A group is over when the children of its other branches have ended. Groups can nest, so we wait for all such children.
+            update gaia.step set state = 'succeeded', finished_at = now()
+            where key = locked.key and subsystem = locked.subsystem and name = wait.name
+              and not exists (select from gaia.steps_of(locked.subsystem, locked.key) where is_stopping);
+            continue;
+        elsif wait.kind = 'call' then
             select case when child.state <> 'succeeded' then 'failed' when child.details_removed then 'removed' else child.state end,
                 case child.state when 'succeeded' then child.output
                     else (gaia.result_error(child.errors) || jsonb_build_object('state', child.state))::text end,
@@ -96,13 +102,7 @@ begin
             wait.output := null;
         end if;
         update gaia.step
-        set state = wait.state, output = wait.output, finished_at = now(),
-            -- We store the job's step count: if a step is added later, the handler has caught this failure (see gaia.is_caught). With
-            -- parallel waits, other branches add steps too. Then we store null, and the attempt reports a caught failure with 'fail'.
-            steps_before = case when wait.state in ('failed', 'timed-out') then (
-                select greatest(locked.steps, wait.number) where not exists (
-                    select from gaia.step
-                    where key = locked.key and subsystem = locked.subsystem and name <> wait.name and awaited_by = wait.token)) end
+        set state = wait.state, output = wait.output, finished_at = now(), steps_before = greatest(locked.steps_begun, wait.began)
         where key = locked.key and subsystem = locked.subsystem and name = wait.name;
         bytes := bytes + coalesce(octet_length(wait.output), 0);
     end loop;
@@ -111,34 +111,79 @@ begin
     end if;
 end $$;
 
--- Cancels the waiting steps of a locked job, and lets the job run once more to undo its work. Returns false if it waits in no step.
-create or replace function gaia.begin_undo(locked gaia.job, the_reason text) returns boolean
+-- Tells the running attempt of a locked job to wait for a step, unless the wait is over. Returns the step's state and output.
+create or replace function gaia.await_step(locked gaia.job, the_name text, out answer text, out result text)
 language plpgsql as $$
 begin
-    if locked.erased or not exists (
-        select from gaia.step where key = locked.key and subsystem = locked.subsystem and awaited_by = locked.token and not is_told) then
-        return false;
+    perform gaia.end_waits(locked, the_name);
+    update gaia.step set awaited_by = case state when 'waiting' then locked.token else awaited_by end, is_told = state <> 'waiting'
+    where key = locked.key and subsystem = locked.subsystem and name = the_name
+    returning state, output into answer, result;
+    if answer <> 'waiting' then
+        perform gaia.start_afresh(locked);
     end if;
-    -- A wait can be over although the handler has not been told yet. We cancel it too, because the handler would otherwise go on with its
-    -- work. We do not cancel calls in the state 'again' (reopened by a retry), because the handler may need them to undo its steps.
-    with cancelled as (
-        update gaia.step
-        set state = 'cancelled', output = to_json(the_reason)::text, finished_at = now(), steps_before = locked.steps,
-            is_stopping = kind = 'call'
-        where key = locked.key and subsystem = locked.subsystem and (awaited_by = locked.token and not is_told or state = 'waiting')
-        returning name
-    )
-    update gaia.signal set read_by = null
-    where key = locked.key and subsystem = locked.subsystem and read_by = any (array(select name from cancelled));
-    -- The job's deadline starts again, so that it has time to undo its steps.
-    update gaia.job set is_undoing = true, deadline_at = null where subsystem = locked.subsystem and key = locked.key;
-    perform gaia.count_steps(locked.subsystem, locked.key), gaia.wake_later(locked.subsystem, locked.key);
-    return true;
 end $$;
 
--- Returns the reason for the cancellation of a job that is now undoing its steps. Returns null for any other job.
+-- Starts or continues a step that waits: a 'sleep', a 'signal' or a 'call'. If what it waits for has already happened, it ends at once.
+create or replace function gaia.write_wait(
+    locked gaia.job, stored gaia.step, is_new boolean, verb text, the_name text, value text, time_ms bigint, options jsonb,
+    out answer text, out result text)
+language plpgsql as $$
+declare
+    the_signal constant pg_catalog.text := case verb when 'signal' then value end;
+    wait gaia.step;
+    flaw pg_catalog.text;
+begin
+    if not is_new then
+        update gaia.step set token = locked.token, signal = the_signal, undo = coalesce(options ->> 'undo', undo)
+        where key = locked.key and subsystem = locked.subsystem and name = the_name;
+    else
+        wait := gaia.begun_step(locked, stored, verb, the_name, options);
+        if verb = 'call' then
+            select * into wait.child_subsystem, wait.child_key, flaw
+            from gaia.start_child(locked, the_name, value::jsonb, gaia.is_open_call(stored) is true);
+            if flaw is null and stored.began = 0 and (stored.child_subsystem, stored.child_key) = (wait.child_subsystem, wait.child_key)
+                and exists (select from gaia.job_by_key(wait.child_subsystem, wait.child_key) where state = 'succeeded') then
+                flaw := format('%s/%s has succeeded before the job wound down, and its result no longer holds; '
+                    'call a job with another key, or leave the key out', wait.child_subsystem, wait.child_key);
+            end if;
+            if flaw is not null or wait.child_key is null then
+                answer := case when flaw is null then 'stale' else 'invalid' end;
+                result := 'the step ''' || the_name || ''' cannot call its job: ' || flaw;
+                return;
+            end if;
+        end if;
+        wait.state := 'waiting';
+        wait.signal := the_signal;
+        wait.until := coalesce(case when verb = 'sleep' and stored.kind = 'sleep' then stored.until end,
+            case when verb <> 'call' then now() + gaia.from_ms(time_ms) end);
+        perform gaia.store_step(locked, stored, wait);
+    end if;
+    select * into answer, result from gaia.await_step(locked, the_name);
+end $$;
+
+-- Withdraws the open waits of a locked job, and asks the leader to stop their children. `names` limits this to some steps. With
+-- `the_group`, we withdraw them for that group of branches, and also those of its steps that wait for their next try.
+create or replace function gaia.withdraw_waits(locked gaia.job, names text[] default null, the_group text default null) returns void
+language plpgsql as $$
+declare
+    has_calls boolean;
+begin
+    with withdrawn as (
+        update gaia.step
+        set state = 'withdrawn', member_of = the_group, awaited_by = null, is_stopping = kind = 'call',
+            is_in_doubt = gaia.is_uncertain(step)
+        where key = locked.key and subsystem = locked.subsystem and (names is null or name in (select unnest(names)))
+          and case kind
+              when 'step' then the_group is not null and state in ('running', 'retrying')
+              when 'call' then gaia.is_open_call(step)
+              else kind in ('sleep', 'signal') and state = 'waiting' end
+        returning is_stopping
+    )
+    select bool_or(is_stopping) into has_calls from withdrawn;
+    perform gaia.wake_later(locked.subsystem, locked.key) where has_calls;
+end $$;
+
+-- Returns why a job winds down, or null if it does not.
 create or replace function gaia.undo_reason(job gaia.job) returns text
-language sql stable as $$
-    select case when job.is_undoing then coalesce(
-        (select reason from gaia.cancellation where subsystem = job.subsystem and key = job.key), 'cancelled') end
-$$;
+language sql immutable as $$ select case when job.is_undoing then coalesce(job.ending_error ->> 'message', 'cancelled') end $$;

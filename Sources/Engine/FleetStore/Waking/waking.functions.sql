@@ -20,11 +20,11 @@ begin
     end if;
     if locked.key is null or gaia.cancel_with_run(locked) or locked.steps = 0 then
         return;
-    elsif locked.is_undoing or locked.finished_at is not null then
-        if gaia.stop_children(locked) then
-            return;
-        end if;
+    elsif locked.ends_as is not null then
+        perform gaia.continue_ending(locked);
+        return;
     end if;
+    perform gaia.stop_children(locked);
     perform gaia.end_waits(locked);
     if locked.waits_for is distinct from 'step' then
         return;
@@ -44,17 +44,21 @@ create or replace function gaia.suspend(the_subsystem text, the_key text, the_to
 language plpgsql as $$
 declare
     the_reason text;
+    has_resumed boolean;
 begin
     -- Waiting is not a failure, so reset the job's attempts, age and crashes. Otherwise a job that runs for months would hit their limits.
-    update gaia.job set attempt = 0, aged_from = null, crashes = 0, waited_token = token
+    update gaia.job set attempt = 0, aged_from = null, crashes = 0, waited_token = case when ends_as is null then token else waited_token end
     where subsystem = the_subsystem and key = the_key and token = the_token and state = 'scheduled'
-    returning case when not is_undoing then coalesce(
+      and deferred_token is distinct from the_token
+    returning resumed_token = token, case when ends_as is null then coalesce(
         (select reason from gaia.cancellation where subsystem = the_subsystem and key = the_key),
-        gaia.run_cancel_reason(run, is_cleanup)) end into the_reason;
+        gaia.run_cancel_reason(run, is_cleanup)) end into has_resumed, the_reason;
     if not found then
         return;
     elsif the_reason is not null then
         perform gaia.cancel(the_subsystem, the_key, the_reason, false);
+    elsif has_resumed then
+        perform gaia.make_due(the_subsystem, the_key, now());
     elsif exists (select from gaia.step where key = the_key and subsystem = the_subsystem and awaited_by = the_token and is_told) then
         -- We told this attempt that a wait is over, but it still ended to wait. It may have missed our answer, so we run the job now.
         perform gaia.make_due(the_subsystem, the_key, now());

@@ -87,7 +87,11 @@ begin
     elsif stored.waits_for = 'jobs' then
         return gaia.is_blocked(the_subsystem, the_key);
     end if;
-    for wait in select * from gaia.awaited_steps(the_subsystem, the_key) where stored.steps > 0 loop
+    for wait in
+        select * from gaia.awaited_steps(the_subsystem, the_key) where stored.steps > 0 and kind not in ('all', 'first')
+        union all
+        select * from gaia.steps_of(the_subsystem, the_key) where stored.waits_for = 'step' and is_stopping
+    loop
         if wait.kind <> 'call' or not gaia.needs_operator(wait.child_subsystem, wait.child_key, depth + 1) then
             return false;
         end if;

@@ -18,7 +18,7 @@ begin
     return exists (
         select from gaia.calls_of(child.subsystem, child.key) step, gaia.job_by_key(step.subsystem, step.key) caller
         where case
-            when caller.state = 'succeeded' or gaia.is_caught(step, caller.steps) or heeds_people and gaia.is_given_up(caller) then false
+            when caller.state = 'succeeded' or gaia.is_followed(step) or heeds_people and gaia.is_given_up(caller) then false
             when caller.finished_at is null then step.finished_at is null
             else not caller.is_child or gaia.is_wanted(caller, heeds_people) end);
 end $$;
@@ -52,7 +52,7 @@ language plpgsql as $$
 declare
     reason constant text := gaia.run_cancel_reason(locked.run, locked.is_cleanup);
 begin
-    if reason is null or locked.finished_at is not null or locked.is_undoing then
+    if reason is null or locked.finished_at is not null or locked.ends_as is not null then
         return false;
     elsif locked.is_child and gaia.hand_over(locked) then
         return false;

@@ -37,7 +37,7 @@ select coalesce((
         'deadline_ms', gaia.to_ms(deadline_at - claimed_at), 'subject', subject, 'group', group_name,
         'traceparent', traceparent, 'progress', progress - 'at', 'run', run,
         'steps', coalesce(case when steps > 0 then (
-            select json_object_agg(step.name, gaia.pulled_step(step) order by step.number) from gaia.step
+            select json_object_agg(step.name, gaia.step_document(step, (select whole from gaia.job_by_key(step.subsystem, step.key) whole)) order by step.number) from gaia.step
             where step.key = claim.key and step.subsystem = claim.subsystem and step.finished_at is not null
               and (child_key is null or gaia.unreadable_type(readable, child_subsystem, child_key, step.finished_at) is null)) end, '{}')
     ), coalesce(case when subsystem = any (built_in) then gaia.plugin_members(subsystem, key, 'claim', readable) end, @blank_members::json))

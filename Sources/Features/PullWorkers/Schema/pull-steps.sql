@@ -5,36 +5,6 @@
 create or replace function gaia.last_report(progress jsonb, steps integer, steps_started integer) returns text
 language sql immutable as $$ select steps::text || ' ' || steps_started::text || ' ' || coalesce(progress ->> 'at', '') $$;
 
--- `StepResult` in openapi.json.
-create or replace function gaia.pulled_step(step gaia.step) returns json
-language plpgsql stable as $$
-declare
-    child constant text := step.child_subsystem || '/' || step.child_key;
-    head constant text := '{"state":"' || step.state || '","kind":"' || step.kind || '"'
-        || coalesce(',"job":' || to_json(child)::text, '');
-begin
-    if step.kind = 'step' and step.state = 'failed' then
-        return (head || ',"error":' || step.output || '}')::json;
-    end if;
-    return (head || case step.state
-        when 'succeeded' then ',"output":' || coalesce(step.output, 'null')
-        when 'timed-out' then ',"error":' || json_build_object('code', 'signal.timed-out', 'message', format(
-            'the step ''%s'' got no signal ''%s'' in time; a handler can catch that', step.name, step.signal))::text
-        when 'cancelled' then ',"error":' || json_build_object('code', 'cancelled', 'message', coalesce(step.output, '""')::json)::text
-        when 'failed' then ',"error":' || json_build_object('code', 'call.failed', 'message', format(
-            'the step ''%s'' has called %s, which did not succeed; a handler can catch that',
-            step.name, child), 'cause', step.output::json)::text
-        when 'erased' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
-            'the result of the step ''%s'' was erased; repeat the step', step.name))::text
-        when 'removed' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
-            'the step ''%s'' has called a job whose output retention has removed; call one with another key, '
-            'then repeat the step', step.name))::text
-        when 'too-large' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
-            'the result of the step ''%s'' exceeds the limit of %s bytes for the results of a job; send or return references instead, '
-            'then repeat the step', step.name, (gaia.step_limits()).total_bytes))::text
-        else '' end || '}')::json;
-end $$;
-
 -- Calls gaia.write_step if the principal can act as the worker that has the claim. That check needs no lock, because a token never passes
 -- to another worker. `result` is the step as JSON, unless `answer` says why nothing was written.
 create or replace function gaia.write_pulled_step(
@@ -66,5 +36,5 @@ begin
     end if;
     -- 'fail' can name a call or a wait. Nothing has checked that the principal may read a called job, so its result is left out.
     result := case when verb = 'fail' and stored.kind <> 'step' then json_build_object('state', stored.state, 'kind', stored.kind)
-        else gaia.pulled_step(stored) end;
+        else gaia.step_document(stored, (select job from gaia.job_by_key(the_subsystem, the_key) job)) end;
 end $$;

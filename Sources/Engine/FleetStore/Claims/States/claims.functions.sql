@@ -9,6 +9,7 @@ end $$;
 
 -- Computes the columns that a claim writes into a stored job. Usually the job becomes 'running'. It gets a final state instead if it is
 -- cancelled, is out of time, or cannot safely run again after its worker was lost.
+-- If such a job cannot end at once, it becomes 'queued' with that error, and the caller must pass it to gaia.end_unclaimed.
 -- Keep this function one stable SQL statement, so that PostgreSQL can inline it.
 create or replace function gaia.claim_of(
     job gaia.job, the_worker bigint, the_epoch integer, lowest_token bigint, type_attempts_max integer, is_repeatable boolean)
@@ -19,21 +20,14 @@ returns table (
     expires_at timestamptz)
 language sql stable as $$
     select
-        case when has_ended then (freed).state
-            when obstacle = 'step' then 'indeterminate'
-            when obstacle = 'cancelled' then 'cancelled'
-            when obstacle in ('deadline', 'expired') then 'discarded'
-            else 'running' end as state,
+        case when is_postponed then 'queued' else outcome.state end as state,
         (freed).attempt + starts::integer as attempt,
         case job.attempts_max when 0 then type_attempts_max else job.attempts_max end as attempts_max,
         greatest(job.token + 1, lowest_token, case when job.group_name is not null then gaia.group_token(job.subsystem) + 1 end) as token,
         the_worker, the_epoch, now() as claimed_at,
         coalesce(job.due_at, case when job.claimed_at is null then job.not_before end) as due_at,
         null::timestamptz as not_before, null::timestamptz as message_seen_at, is_repeatable, (freed).crashes,
-        case when not starts then now() end as finished_at,
-        case when has_ended or obstacle is null then (freed).errors
-            else gaia.with_error((freed).errors, gaia.error_of(job.subsystem, job.key, obstacle, (freed).attempt, null, job.run))
-            end as errors,
+        case when not (starts or is_postponed) then now() end as finished_at, outcome.errors,
         case when has_started or job.retried_at is null and job.queued_at is not null then job.queued_at
             else least(greatest(job.created_at, job.retried_at, coalesce(job.due_at, job.not_before)), now()) end as queued_at,
         case when has_started then job.started_at else now() end as started_at,
@@ -56,11 +50,35 @@ language sql stable as $$
     ) checked,
     lateral (select (freed).finished_at is not null as has_ended, (freed).finished_at is null and obstacle is null as starts) verdict,
     lateral (
+        select case when has_ended then (freed).state
+                when obstacle = 'step' then 'indeterminate'
+                when obstacle = 'cancelled' then 'cancelled'
+                when obstacle in ('deadline', 'expired') then 'discarded'
+                else 'running' end as state,
+            case when has_ended or obstacle is null then (freed).errors
+                else gaia.with_error((freed).errors, gaia.error_of(job.subsystem, job.key, obstacle, (freed).attempt, null, job.run))
+                end as errors
+    ) outcome,
+    lateral (
+        select case when job.steps = 0 or outcome.state in ('running', 'indeterminate') then false
+            else (gaia.ending_needs(job, outcome.state, outcome.errors -> -1, false)).must_wait end as is_postponed
+    ) ending,
+    lateral (
         -- has_started: the job has had an attempt since it was stored, or since an operator last ran it again.
         select job.started_at >= coalesce(job.retried_at, '-infinity') as has_started,
-            case when starts and job.deadline_at is null then now() + job.deadline end as new_deadline
+            case when starts and job.deadline_at is null and job.ends_as is null then now() + job.deadline end as new_deadline
     ) timing
 $$;
+
+-- Passes the ending that a claim has found to gaia.end_job: see gaia.claim_of. The job then waits, so the worker does not get it.
+create or replace function gaia.end_unclaimed(the_subsystem text, the_key text) returns boolean
+language plpgsql as $$
+declare
+    error constant pg_catalog.jsonb := (select errors -> -1 from gaia.job where subsystem = the_subsystem and key = the_key);
+begin
+    update gaia.job set errors = errors - (-1) where subsystem = the_subsystem and key = the_key;
+    return gaia.end_job(the_subsystem, the_key, case error ->> 'kind' when 'cancelled' then 'cancelled' else 'discarded' end, error);
+end $$;
 
 -- Claims jobs for remote workers, which take them from the backlog. Each job whose backlog row is 'taken' is claimed for the epoch in that
 -- row. Returns the keys of the jobs that now run in those epochs, in the given order. Repeating the call changes nothing.
@@ -74,6 +92,7 @@ language plpgsql as $$
 declare
     lowest_token constant bigint := gaia.token_floor();
     running text[];
+    postponed text[];
 begin
     with taken as materialized (
         select given.number, given.key, entry.worker, entry.epoch, entry.type, entry.must_run_alone
@@ -104,7 +123,11 @@ begin
         where job.ctid = locked.row_id and not locked.is_own
         returning locked.number, job.key, job.state
     )
-    select array_agg(key order by number) into running
-    from (select number, key from claimed where state = 'running' union all select number, key from locked where is_own) owned;
+    select array_agg(key order by number) filter (where state = 'running'), array_agg(key) filter (where state = 'queued')
+    into running, postponed
+    from (select number, key, state from claimed union all select number, key, 'running' from locked where is_own) owned;
+    if postponed is not null then
+        perform gaia.end_unclaimed(the_subsystem, key) from unnest(postponed) key;
+    end if;
     return coalesce(running, '{}');
 end $$;

@@ -107,7 +107,9 @@ from inserted
 union all
 select subsystem, key, attempt, attempts_max, token, deadline_ms, state, age_ms, crashes, finished_at, error, has_steps, run, wait_us,
     revisions, undo_reason
-from stored;
+from stored
+-- A job that must wait for its children or wind down before it ends is not returned. `SQL.classify` then finds that it waits.
+where case state when 'queued' then gaia.end_unclaimed(subsystem, key) is null else true end;
 
 -- name: succeed :many
 -- returns: CompletedJob

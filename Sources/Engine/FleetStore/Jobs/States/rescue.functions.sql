@@ -60,9 +60,17 @@ declare
         where exists (
             select from gaia.job where subsystem = the_subsystem and key = given.key and state = 'running' and gaia.is_takeable(job)
             for no key update skip locked));
-    places constant tid[] := gaia.places_of_jobs(the_subsystem, rescued);
+    places tid[];
     ended text[];
+    with_steps text[];
 begin
+    -- A job with steps may have to wait for its children or wind down before it is discarded, so it must go through gaia.end_job.
+    select array_agg(job.key) into with_steps
+    from unnest(rescued) given (key), gaia.job_by_key(the_subsystem, given.key) job
+    where job.steps > 0 and (gaia.without_owner(job, is_own => false)).state = 'discarded';
+    perform gaia.end_job(the_subsystem, job.key, 'discarded', (gaia.without_owner(job, is_own => false)).errors -> -1)
+    from unnest(with_steps) given (key), gaia.job_by_key(the_subsystem, given.key) job;
+    places := gaia.places_of_jobs(the_subsystem, array(select unnest(rescued) except select unnest(with_steps)));
     with changed as (
         update gaia.job
         set (state, attempt, token, crashes, alone, finished_at, errors) = (

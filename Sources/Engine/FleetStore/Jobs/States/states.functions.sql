@@ -25,8 +25,9 @@
 -- | rescue     | running                  | queued, ended     | its worker was lost                                     | gaia.rescue
 -- | queue      | waiting                  | queued            | it is due, and is published or added to the backlog     | gaia.queue_jobs
 -- | hold back  | waiting, queued          | scheduled         | it must wait for other jobs                             | gaia.hold_back
--- | end        | waiting, queued, running | ended             | it is cancelled, refused or replaced, or it expires     | gaia.end_job
--- | resolve    | indeterminate            | ended             | an operator decides that it has succeeded or failed     | gaia.end_job
+-- | end        | waiting, queued, running | ended             | it is cancelled, refused or replaced, or it expires     | gaia.store_end
+-- | postpone   | any but succeeded        | scheduled         | it must wait for children or undo steps before it ends  | gaia.postpone_end
+-- | resolve    | indeterminate            | ended             | an operator decides that it has succeeded or failed     | gaia.store_end
 -- | restart    | ended                    | queued, scheduled | it is retried, or repeated with its run                 | gaia.restart_jobs
 -- | erase      | any but succeeded        | cancelled         | the only person that it was for is erased               | gaia.cancel_erased
 --
@@ -100,11 +101,12 @@ language sql as $$
     returning job.subsystem, job.key
 $$;
 
--- Ends a job without an outcome from a worker, as when it is cancelled. The token rises, so a running attempt can no longer write to it.
+-- Stores the end of a job that no worker has reported. The token rises, so a running attempt can no longer write to it. Call gaia.end_job
+-- instead, unless the job becomes indeterminate or has nothing more to wait for.
 -- - error: from gaia.new_error or gaia.error_of. It can be null for a success.
 -- - publishes: whether we ask the leader to publish the result. If false, the caller must arrange that.
 -- - drops: whether an operator discards the job, so that it needs no more attention.
-create or replace function gaia.end_job(
+create or replace function gaia.store_end(
     the_subsystem text, the_key text, new_state text, error jsonb, the_output text default null, publishes boolean default true,
     drops boolean default false)
 returns void
@@ -113,6 +115,9 @@ begin
     update gaia.job
     set state = new_state, token = token + 1, finished_at = now(), output = the_output, waits_for = null, not_before = null,
         expires_at = null, is_dropped = drops,
+        -- An indeterminate job goes on ending after the operator's decision.
+        ends_as = case new_state when 'indeterminate' then ends_as end, is_undoing = is_undoing and new_state = 'indeterminate',
+        ending_error = case new_state when 'indeterminate' then ending_error end,
         -- If a job is cancelled during its delay, due_at keeps the end of that delay. So after a retry, the job waits for the rest of it.
         due_at = coalesce(case when new_state = 'cancelled' and claimed_at is null then nullif(not_before, 'infinity') end, due_at),
         errors = case when error is null then errors else gaia.with_error(errors, jsonb_build_object('attempt', attempt)
@@ -123,10 +128,88 @@ begin
     end if;
 end $$;
 
+-- Makes a job with steps wait, if it cannot end in `new_state` yet. Returns false, and changes nothing, if it can. The leader does the
+-- rest: see winding.functions.sql. If the job's end was decided before, it stays as it was: then only the job's replay has ended.
+-- - is_completion: the job's attempt reports this outcome. It keeps its token, so that we recognise a repeat.
+create or replace function gaia.postpone_end(
+    locked gaia.job, new_state text, error jsonb, the_output text, drops boolean default false, is_completion boolean default false)
+returns boolean
+language plpgsql as $$
+declare
+    needs constant pg_catalog.record := gaia.ending_needs(locked, new_state, error, drops);
+    noted constant pg_catalog.jsonb := jsonb_build_object('attempt', locked.attempt)
+        || case locked.state when 'running' then gaia.claim_note(locked.claimed_at, locked.release) else '{}' end || error;
+begin
+    if not needs.must_wait then
+        return false;
+    elsif locked.is_undoing then
+        locked.is_replayed := true;
+        locked.errors := case new_state when 'discarded' then gaia.with_error(locked.errors, noted) else locked.errors end;
+    else
+        -- A job that has failed can be given up while it still waits for its children. Its error must not be lost.
+        locked.errors := coalesce(gaia.with_error(locked.errors, locked.ending_error), locked.errors);
+        locked.ends_as := new_state;
+        locked.ending_error := noted;
+        locked.ending_drops := drops;
+        locked.is_replayed := false;
+    end if;
+    update gaia.job
+    set state = 'scheduled', waits_for = 'step', not_before = 'infinity', finished_at = null, deadline_at = null, expires_at = null,
+        message_seen_at = null, outlived = false, token = token + (not is_completion)::integer,
+        deferred_token = case when is_completion then token else deferred_token end,
+        ends_as = locked.ends_as, ending_error = locked.ending_error, ending_drops = locked.ending_drops, errors = locked.errors,
+        output = case locked.ends_as when 'succeeded' then the_output end,
+        is_undoing = is_undoing or needs.winds_down, is_replayed = locked.is_replayed
+    where subsystem = locked.subsystem and key = locked.key;
+    insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (locked.subsystem, locked.key, 'infinity', 'retry')
+    on conflict (subsystem, key) do update set due_at = 'infinity', reason = 'retry', worker = null, epoch = null;
+    -- A request to cancel the job has done what it can. If it stayed open, a worker would interrupt the replay for it.
+    update gaia.cancellation set ended_job = true
+    where ctid = any (array(
+        select ctid from gaia.cancellation where subsystem = locked.subsystem and key = locked.key and not ended_job
+        for update skip locked));
+    perform gaia.wake_later(locked.subsystem, locked.key);
+    return true;
+end $$;
+
+-- Ends a job without an outcome from a worker, as when it is cancelled. Returns false if the job must first wait for its children, or undo
+-- its steps. The leader then ends it later, and publishes its result. The arguments are those of gaia.store_end.
+create or replace function gaia.end_job(
+    the_subsystem text, the_key text, new_state text, error jsonb, the_output text default null, publishes boolean default true,
+    drops boolean default false)
+returns boolean
+language plpgsql as $$
+declare
+    locked gaia.job;
+begin
+    select * into locked from gaia.job where subsystem = the_subsystem and key = the_key and steps > 0;
+    if found and new_state <> 'indeterminate' then
+        if gaia.postpone_end(locked, new_state, error, the_output, drops) then
+            return false;
+        end if;
+    end if;
+    perform gaia.store_end(the_subsystem, the_key, new_state, error, the_output, publishes, drops);
+    return true;
+end $$;
+
+-- Whether we know that the last request of a job that has ended has had no effect: it has never run, or it was definitely refused. After a
+-- timeout or a lost worker we do not know, so a correction keeps the job's idempotency key (rule 1).
+create or replace function gaia.was_refused(job gaia.job) returns boolean
+language sql immutable as $$
+    select coalesce((
+        select error ->> 'kind' = 'permanent' and error ->> 'code' not in ('deadline', 'poison', 'cycle')
+            and (place = jsonb_array_length(job.errors) or not gaia.has_begun(job) or job.started_at = job.finished_at)
+        from jsonb_array_elements(job.errors) with ordinality as entry (error, place)
+        -- Skip what the ledger has noted while no handler ran.
+        where not (error ->> 'kind' = 'retried' or error ->> 'kind' = 'cancelled' and not error ? 'claimed_at')
+        order by place desc limit 1), job.claimed_at is null or job.started_at = job.finished_at and job.retried_at is null, false)
+$$;
+
 -- Lets jobs that have ended run again, in the given order. Their attempts, age and deadline start from zero, and they no longer expire.
 -- - note: the entry to add to their errors, from gaia.new_error.
 -- - payloads: for each job a new payload, or null to keep the old one.
 -- - repeated: the jobs that start over, as SUBSYSTEM/KEY. Each keeps its key, but the idempotency key that it sends to services changes.
+-- An indeterminate job whose end was decided does not start again. It goes on ending.
 create or replace function gaia.restart_jobs(
     subsystems text[], keys text[], note jsonb, payloads text[] default null, repeated text[] default '{}') returns void
 language plpgsql as $$
@@ -135,6 +218,7 @@ begin
     with named as materialized (
         select given.*, subsystem || '/' || key = any (repeated) as is_repeated, (
             select case
+                when ends_as is not null then 'infinity'
                 -- A job that has never started keeps the rest of its delay.
                 when claimed_at is null and due_at > now() then due_at
                 -- A job from SQL can have ended before the leader normalised its payload. It cannot be queued until then.
@@ -144,14 +228,16 @@ begin
     ), restarted as (
         update gaia.job
         set state = case when wait_end is null then 'queued' else 'scheduled' end, not_before = wait_end,
-            token = token + 1, attempt = 0, crashes = 0, output = null, finished_at = null, progress = null, retried_at = now(),
+            token = token + 1, attempt = 0, crashes = 0, output = null, finished_at = null, progress = null,
+            retried_at = case when ends_as is null then now() else retried_at end,
             due_at = null, aged_from = null, deadline_at = null, expires_at = null, outlived = false, is_dropped = false,
-            -- If a job failed while it was undoing its steps, it goes on undoing them.
-            is_undoing = is_undoing and state <> 'cancelled' and not is_repeated,
+            waits_for = case when ends_as is not null then 'step' end, is_replayed = false,
             payload = coalesce(new_payload, payload),
             payload_hash = case when payload_hash is not null or new_payload is not null
                 then gaia.text_hash(coalesce(new_payload, payload)) end,
-            revisions = case when new_payload is not null or is_repeated then gaia.with_revision(revisions, '{""}') else revisions end,
+            revisions = case when is_repeated or new_payload is not null and not keeps_key and gaia.was_refused(job)
+                then gaia.with_revision(revisions, '{""}') else revisions end,
+            keeps_key = not is_repeated and (keeps_key or new_payload is not null and not gaia.was_refused(job)),
             -- If the job was discarded because jobs waited for each other in a cycle, it moves to the end of its group to avoid that cycle.
             group_position = case
                 when gaia.why_ended(state, errors) = 'cycle' then gaia.next_number('gaia.backlog_position') else group_position end,
@@ -166,6 +252,8 @@ begin
         case when finished_at is null then 'scheduled' else 'answer' end
     from restarted
     on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason, worker = null, epoch = null;
+    perform gaia.wake_later(job.subsystem, job.key)
+    from unnest(subsystems, keys) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job where job.ends_as is not null;
 end $$;
 
 -- Returns the job's row as cancelled, for when the only person that the job was for is erased. The caller, gaia.screen_job, stores it.
@@ -177,6 +265,9 @@ begin
     job.waits_for := null;
     job.not_before := null;
     job.is_dropped := false;
+    job.ends_as := null;
+    job.ending_error := null;
+    job.is_undoing := false;
     job.finished_at := coalesce(job.finished_at, now());
     job.errors := jsonb_build_array(
         gaia.new_error('cancelled', 'erased', 'the person that it was for is erased') || jsonb_build_object('attempt', job.attempt));

@@ -1,0 +1,54 @@
+-- Whether a job with steps can end at once, or must first wait for its children and undo its steps. gaia.end_job asks this about every
+-- ending. winding.functions.sql says what happens to a job that must wait.
+
+-- Lists the calls of a job whose children have failed, keep steps that need an undo, and are of no use to any other job. A job that
+-- winds down gives these children up.
+create or replace function gaia.calls_to_give_up(caller gaia.job, depth integer default 0) returns setof gaia.step
+language plpgsql stable as $$
+begin
+    return query
+    select step.* from gaia.steps_of(caller.subsystem, caller.key) step, gaia.job_by_key(step.child_subsystem, step.child_key) child
+    where step.kind = 'call' and not step.is_skipped and not starts_with(step.name, 'undo:') and case
+        when child.state <> 'discarded' or child.is_dropped or not child.is_child or child.steps = 0 then false
+        when exists (
+            select from gaia.calls_of(child.subsystem, child.key) other, gaia.job_by_key(other.subsystem, other.key) its_job
+            where (other.subsystem, other.key) <> (caller.subsystem, caller.key) and other.state in ('waiting', 'again', 'failed')
+              and its_job.state not in ('succeeded', 'cancelled') and not its_job.is_dropped and not its_job.is_undoing) then false
+        else not gaia.has_open_dependents(child.subsystem, child.key) and gaia.needs_undo(child, depth + 1) end;
+end $$;
+
+-- Whether a job has something to undo if it winds down now: a step that has had its effect or may have it, or a failed child with one.
+-- An erasure removes the results that an undo needs, so an erased job has nothing.
+create or replace function gaia.needs_undo(job gaia.job, depth integer default 0) returns boolean
+language plpgsql stable as $$
+begin
+    if job.steps = 0 or job.erased or depth > (gaia.step_limits()).call_depth then
+        return false;
+    end if;
+    return exists (
+        select from gaia.steps_of(job.subsystem, job.key) step
+        where step.undo is not null
+          and (gaia.is_outstanding(step) or gaia.is_uncertain(step) or gaia.is_open_call(step)
+            or step.is_stopping and step.state = 'withdrawn'))
+        or exists (select from gaia.calls_to_give_up(job, depth));
+end $$;
+
+-- Decides what a job with steps must do before it ends in `new_state` with this error.
+-- - is_given_up: an operator has decided that the job will not be retried.
+-- - winds_down: its undos must run. That is so unless it succeeds, or fails and keeps its steps for a retry.
+-- - must_wait: it cannot end at once.
+create or replace function gaia.ending_needs(
+    job gaia.job, new_state text, error jsonb, is_given_up boolean, out winds_down boolean, out must_wait boolean)
+language plpgsql stable as $$
+begin
+    winds_down := new_state = 'cancelled' or new_state = 'discarded' and (
+        is_given_up or gaia.why_ended(new_state, jsonb_build_array(error)) = 'deadline'
+        -- The handler has failed before it has noticed that its job was cancelled.
+        or exists (select from gaia.cancellation_by_key(job.subsystem, job.key))
+        or gaia.run_cancel_reason(job.run, job.is_cleanup) is not null
+        or exists (select from gaia.steps_of(job.subsystem, job.key) where undo = 'on-failure'));
+    must_wait := job.ends_as is not null or winds_down and gaia.needs_undo(job) or exists (
+        select from gaia.steps_of(job.subsystem, job.key) step, gaia.job_by_key(step.child_subsystem, step.child_key) child
+        where (gaia.is_open_call(step) or step.is_stopping) and child.is_child
+          and child.state not in ('succeeded', 'discarded', 'cancelled'));
+end $$;
