@@ -238,3 +238,25 @@ def test_a_renamed_step_keeps_its_idempotency_key(events: Events) -> None:
 
     assert (testing.run(declare(handler), {"is_early": False}).state, events()) == ("succeeded", ["shop/test/charge"] * 2)
     assert "formerly='charge'" in str(testing.run(declare(handler), {"is_early": True}, key="early").error)
+
+
+def test_a_step_that_must_run_again_does_not_delay_the_error_of_another_branch(events: Events) -> None:
+    async def handler(params: dict[str, Any], job: Job) -> int:
+        has_failed = asyncio.Event()
+
+        async def flaky() -> None:
+            try:
+                await job.step("mail", orders.flaky, "mail", 9)
+            finally:
+                has_failed.set()
+
+        async def fails() -> None:
+            await has_failed.wait()
+            raise KeyError
+
+        with pytest.raises(KeyError):
+            await job.all("both", flaky, fails)
+        return job.token
+
+    result = testing.run(declare(handler), {})
+    assert (result.output, result.steps["mail"]["state"], events()) == (1, "withdrawn", ["mail"])

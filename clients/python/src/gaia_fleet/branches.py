@@ -49,7 +49,7 @@ class Scope:
         self.root: Scope = parent.root if parent else self
         self.owner: object = None  # The task or thread of a branch. Only that one can wait.
         self.endings: list[Ending] = []
-        self.open_names: list[str] = []  # The steps and waits at which it has parked.
+        self.names: list[str] = []  # For a branch of a group: the steps and waits that it has reached, also in its own groups.
         self.must_stop = False
         self.locks: list[str] = []
         self.steps: set[Scope] = set()  # The bodies that are in progress directly inside it.
@@ -79,10 +79,14 @@ class Scope:
     def is_stopped(self) -> bool:
         return self.step is None and (self.must_stop or (self.parent is not None and self.parent.is_stopped))
 
-    def park(self, ending: Ending, *names: str) -> None:
+    def park(self, ending: Ending) -> None:
         for scope in self.up_to_branch():
             scope.endings.append(ending)
-            scope.open_names += names
+
+    def note_reached(self, name: str) -> None:
+        for scope in self.lineage():
+            if scope.parent and scope.step is None:
+                scope.names.append(name)
 
     def adopt(self, task: asyncio.Task[Any]) -> None:
         if self.tasks is None:

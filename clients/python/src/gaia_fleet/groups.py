@@ -181,24 +181,20 @@ class _Group:
         try:
             await self.runtime.join(lambda: not self._unfinished, interrupt)
         finally:
-            for branch in self.branches:  # No group can take these back.
-                for ending in branch.scope.endings:
-                    if ending.rank < Rank.SNOOZE:
+            for branch in self.branches:
+                for ending in branch.scope.endings:  # If the group stops, the ledger withdraws a step that must run again.
+                    if ending.rank < Rank.RETRY or (ending.rank is Rank.RETRY and self.is_interrupted):
                         self.scope.park(ending)
         self.steps.attempt.check()
         for branch in self.branches:
             if isinstance(branch.error, KeyboardInterrupt):
                 raise branch.error
 
-    @property
-    def open_names(self) -> list[str]:
-        return list(dict.fromkeys(name for branch in self.branches for name in branch.scope.open_names))
-
-    async def park(self, endings: list[Ending], names: list[str]) -> NoReturn:
+    async def park(self, endings: list[Ending]) -> NoReturn:
         ending = min(endings, key=lambda ending: ending.rank)
-        self.scope.park(ending, *names)
+        self.scope.park(ending)
         if ending.rank is Rank.WAIT and not self.scope.is_stopped:
-            await self.steps.require_no_strays(self.scope, names[0] if names else self.name)
+            await self.steps.require_no_strays(self.scope, self.name)
         await self.steps.suspend(self.scope)
 
     def log_other_errors(self, chosen: _Branch | None) -> None:
@@ -243,26 +239,27 @@ class _All:
             group.log_other_errors(failed)
             await self.end_stopped(failed)
         elif (endings := [one for branch in group.branches for one in branch.scope.endings]) or group.scope.is_parked:
-            await group.park(endings or [STOPPED], group.open_names)
+            await group.park(endings or [STOPPED])
         return tuple(branch.output for branch in group.branches)
 
     async def end_stopped(self, failed: _Branch) -> NoReturn:
         group, steps, scope = self.group, self.group.steps, self.group.scope
         if failed.scope.endings:
-            await group.park(failed.scope.endings, failed.scope.open_names)
+            await group.park(failed.scope.endings)
         if any(ending.rank in (Rank.SKIP, Rank.REFUSAL) for ending in scope.root.endings):
             raise Suspended  # The code does not fit the record, or has a wrong form, so nothing must change.
         if scope.is_stopped and not (group.is_settled and failed.error is not None):
-            await group.park([STOPPED], group.open_names)
+            await group.park([STOPPED])
         if failed.error is None:  # Its error has passed, so the other branches must go on too.
             await steps.runtime.blocking(partial(steps.ask, "resume", group.name))
-            await group.park([WAITING], [])
+            await group.park([WAITING])
         if not group.is_settled:
-            stop = partial(steps.ask, "stop", group.name, branch=failed.index, steps=group.open_names)
+            names = [name for branch in group.branches if branch is not failed for name in branch.scope.names]
+            stop = partial(steps.ask, "stop", group.name, branch=failed.index, steps=list(dict.fromkeys(names)))
             if (await steps.runtime.blocking(stop))["state"] == "waiting":
-                await group.park([WAITING], [])
+                await group.park([WAITING])
         if scope.is_parked:
-            await group.park([STOPPED], [])
+            await group.park([STOPPED])
         raise failed.error
 
 
@@ -288,7 +285,7 @@ class _First:
             group.wind_down(None)
         group.log_other_errors(winner)
         if winner.scope.endings or group.scope.is_parked:
-            await group.park(winner.scope.endings or [STOPPED], winner.scope.open_names)
+            await group.park(winner.scope.endings or [STOPPED])
         if winner.error is not None:
             raise winner.error
         return winner.output
@@ -305,20 +302,16 @@ class _First:
             if steps.undo_reason is not None:
                 return
             if scope.is_stopped:
-                await group.park([STOPPED], list(answers))
+                await group.park([STOPPED])
             unsent = [wait for wait in waits if not has_ended(wait.step) and (wait.step or {}).get("state") != "withdrawn"]
-            try:
-                for wait in unsent:
-                    await steps.admit(scope, wait.name, wait.is_inserted)
-            except Suspended:  # The group around this one must withdraw all of these waits.
-                scope.open_names += answers
-                raise
+            for wait in unsent:
+                await steps.admit(scope, wait.name, wait.is_inserted)
             await steps.require_no_strays(scope, group.name)
             for wait in unsent:
                 answers[wait.name] = await steps.runtime.blocking(wait.send)
             group.step = await steps.runtime.blocking(partial(steps.ask, "first", group.name, steps=list(answers)))
             if not group.is_settled:
-                await group.park([WAITING], list(answers))
+                await group.park([WAITING])
         if (winner := group.recorded_branch()) and winner.wait:
             step = answers[winner.wait.name]
             if step is None or step["state"] == "withdrawn":
@@ -337,7 +330,7 @@ class _First:
             if branch.wait:
                 continue
             if branch.scope.endings:
-                await group.park(branch.scope.endings, [one.wait.name for one in group.branches if one.wait])
+                await group.park(branch.scope.endings)
             if branch.error is not None:
                 raise branch.error
             advice = "each branch of job.first must begin with a sleep, a signal or a call"

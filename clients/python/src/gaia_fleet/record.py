@@ -10,7 +10,8 @@ Step = dict[str, Any]
 """A step as the fleet describes it: `state`, `kind`, `number`, and `output` or `error`."""
 
 UNDO = "undo:"
-_ENDS = ("succeeded", "failed", "timed-out", "erased", "too-large", "removed")
+DONE = ("succeeded", "erased", "too-large", "removed")  # The step has had its effect, although its result can be gone.
+_ENDS = (*DONE, "failed", "timed-out")
 
 
 def has_ended(step: Step | None) -> bool:
@@ -40,8 +41,8 @@ class Record:
         self._users: dict[str, object] = {}
 
     def _needs_undo(self, name: str, step: Step) -> bool:
-        is_undone = self.steps.get(UNDO + name, {}).get("state") == "succeeded"
-        return bool(step.get("undo")) and step["state"] == "succeeded" and not step.get("skipped") and not is_undone
+        is_undone = self.steps.get(UNDO + name, {}).get("state") in DONE
+        return bool(step.get("undo")) and step["state"] in DONE and not step.get("skipped") and not is_undone
 
     @property
     def has_all_undos(self) -> bool:

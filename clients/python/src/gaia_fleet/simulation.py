@@ -85,7 +85,11 @@ class Table:
         ):
             return False
         if row.kind == "step":
-            return row.is_in_doubt or self.is_outstanding(row) or (row.state == "succeeded" and not row.is_repeatable)
+            return (
+                (row.is_in_doubt and bool(row.undo))
+                or self.is_outstanding(row)
+                or (row.state == "succeeded" and not row.is_repeatable)
+            )
         is_unanswered = row.kind in ("signal", "call") and row.rows_when_awaited == len(self.rows)
         return row.kind not in ("all", "first") and (row.state == "waiting" or is_unanswered or self.is_outstanding(row))
 
@@ -169,7 +173,8 @@ class Table:
                     self.end_if_due(row)
             case "stop":
                 row.output = {"branch": body["branch"]}
-                self._close_group(row, [one for one in map(self.rows.get, body["steps"]) if one and one.state == "waiting"])
+                names = set(body["steps"])
+                self._close_group(row, [one for one in self.having("waiting", "retrying") if one.name in names])
             case "resume":
                 for one in [one for one in self.rows.values() if one.group == name]:
                     one.state, one.group, one.child = "again", None, None

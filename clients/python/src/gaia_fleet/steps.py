@@ -28,7 +28,7 @@ from .declarations import Undo, check_options, retry_policy
 from .errors import Cancelled, Failure, StepError, StepFailed, Stopped, Suspended
 from .hooks import Hooks, around, around_send
 from .options import NewJob, milliseconds
-from .record import UNDO, Registration, Step, check_name, has_ended
+from .record import DONE, UNDO, Registration, Step, check_name, has_ended
 from .runtimes import Condition, Runtime, result_of
 
 FORMS = "to do several things at once, use job.all; for the first of several waits, use job.first"
@@ -100,7 +100,7 @@ class Steps:
             found, step = record.registered[name], record.steps.get(UNDO + name)
             if step is None or not has_ended(step):
                 step = await self._run_undo(job, root, UNDO + name, found.undo, found.result)
-            if step["state"] != "succeeded":
+            if step["state"] not in DONE:
                 break
         raise Cancelled(self.undo_reason or "")
 
@@ -110,7 +110,7 @@ class Steps:
             return await self._run(job, root, body)
         step = await self.runtime.blocking(partial(self._send_call, name, undo.body(result), None, {}))
         if step["state"] == "waiting":
-            await self.park(root, WAITING, name)
+            await self.park(root, WAITING)
         return step
 
     # Steps
@@ -159,6 +159,8 @@ class Steps:
                 hooks = partial(around, self._hooks, lambda hook: hook.step(job, body.name))
                 output, error = await result_of(partial(self.runtime.body, body.function, hooks))
             if inside.endings:  # A step inside it has parked.
+                if not body.is_repeatable:
+                    inside.park(Ending(Rank.INDETERMINATE, indeterminate(body.name, "a step inside it must run again"), error))
                 return None
             if error is None:
                 return await self.runtime.blocking(partial(self._record, body, output, began))
@@ -211,7 +213,7 @@ class Steps:
         had_no_effect = isinstance(error, Failure) and error.kind != "unsafe"
         if is_postponement(error):
             self._forget(body)
-            self.postpone(inside, error, name)
+            self.postpone(inside, error)
             return None
         if isinstance(error, _INTERRUPTIONS) or self.attempt.stopped.done():
             if had_no_effect:
@@ -226,11 +228,11 @@ class Steps:
         step = self.ask("fail", name, **members, had_no_effect=had_no_effect)
         if step["state"] == "started":
             self.started.add(name)
-            inside.park(Ending(Rank.INDETERMINATE, indeterminate(name, f"{message} ({code})"), error), name)
+            inside.park(Ending(Rank.INDETERMINATE, indeterminate(name, f"{message} ({code})"), error))
             return None
         self.started.discard(name)
         if step["state"] == "retrying":
-            inside.park(Ending(Rank.RETRY, failed("transient", code, message, step=name), error), name)
+            inside.park(Ending(Rank.RETRY, failed("transient", code, message, step=name), error))
             return None
         if step["state"] == "failed":  # The handler does not get this error, so only the log has its traceback.
             log.warning("the step '%s' of %s has failed for good: %s", name, self.attempt.claim["id"], message, exc_info=raised)
@@ -288,7 +290,7 @@ class Steps:
             step = await self.runtime.blocking(wait.send)
         assert step is not None
         if step["state"] == "waiting":
-            await self.park(scope, WAITING, name)
+            await self.park(scope, WAITING)
         return self.record.result(name, step, kind)
 
     async def removed(self, name: str) -> None:
@@ -326,6 +328,8 @@ class Steps:
         self.check(scope)
         undo = None if undo is None else self._checked_undo(scope, name, undo)
         name, step = self.record.take(name, action, formerly)
+        if action not in ("all", "first"):
+            scope.note_reached(name)
         if self.branches.holders:
             self.runtime.notify()
         if undo is None or step is None:
@@ -369,7 +373,7 @@ class Steps:
             await self._hold(scope, lambda: not record.unreached)
         self.check(scope)
         if scope.is_stopped:
-            await self.park(scope, STOPPED, name)
+            await self.park(scope, STOPPED)
         if must_hold and (unreached := record.in_order(record.unreached)):
             outcome = failed("unsafe", "step.skipped", self.explain_skip(unreached[0], name), step=unreached[0])
             self._end_attempt(scope, Ending(Rank.SKIP, outcome))
@@ -408,12 +412,12 @@ class Steps:
 
     # Parking
 
-    def postpone(self, scope: Scope, error: BaseException, *names: str) -> None:
+    def postpone(self, scope: Scope, error: BaseException) -> None:
         outcome = self.attempt.outcome_of(error)
-        scope.park(Ending(Rank.INDETERMINATE if outcome.members.get("kind") == "unsafe" else Rank.SNOOZE, outcome, error), *names)
+        scope.park(Ending(Rank.INDETERMINATE if outcome.members.get("kind") == "unsafe" else Rank.SNOOZE, outcome, error))
 
-    async def park(self, scope: Scope, ending: Ending, *names: str) -> NoReturn:
-        scope.park(ending, *names)
+    async def park(self, scope: Scope, ending: Ending) -> NoReturn:
+        scope.park(ending)
         await self.suspend(scope)
 
     async def suspend(self, scope: Scope) -> NoReturn:
