@@ -30,7 +30,8 @@
 /// | `Jobs` | a job, its type, its states, and its form as a document |
 /// | `Handlers` | the definition of a type, and the context that its handler gets |
 /// | `Outcomes` | how an attempt ends, and whether the job is retried |
-/// | `Steps` | steps, signals, and jobs that wait for others |
+/// | `Steps` | steps, waits, undos and branches as a handler sees them, and jobs that wait for others |
+/// | `Attempts` | how one attempt replays and runs its steps, and when it ends |
 /// | `Limits` | the limits and locks that a handler can take, and their versions in memory |
 /// | `Schemas` | ``JSONSchema``, written by hand or inferred from a type |
 /// | `JSON` | reading and writing payloads without changing them |

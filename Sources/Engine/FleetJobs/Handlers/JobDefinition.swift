@@ -83,7 +83,8 @@ public struct JobContext: Sendable {
     /// Used by ``withLock(_:within:isolation:_:)``.
     let locks: any JobLocks
     /// Rate and concurrency limits that the whole fleet shares.
-    public let limits: any JobLimits
+    public var limits: any JobLimits { steps.map { AttemptLimits(limits: fleetLimits, steps: $0) } ?? fleetLimits }
+    private let fleetLimits: any JobLimits
     /// Used by ``enqueue(_:after:before:always:onFailure:)`` and ``upstream(_:)``.
     let workflows: (any JobWorkflows)?
     /// Used by steps, sleeps, signals and calls.
@@ -102,8 +103,8 @@ public struct JobContext: Sendable {
     private let confirm: @Sendable () async throws -> Void
     private let revisions: RawJSON?
 
-    /// Pass this to services that accept an idempotency key. It is the same in all attempts. It is ``key``, until an operator retries
-    /// the job with a changed payload. For a name that must never change, use ``key``.
+    /// Pass this to services that accept an idempotency key. It is the same in all attempts. It is ``key``, until an operator changes
+    /// the payload of a job that was refused or has never run. For a name that must never change, use ``key``.
     public var idempotencyKey: String { key + revisionSuffix("") }
 
     /// As `gaia.revision_suffix`. The empty name stands for the payload.
@@ -160,7 +161,7 @@ public struct JobContext: Sendable {
     ) {
         self.withLog = withLog
         self.senderCheck = senderCheck
-        self.limits = limits
+        self.fleetLimits = limits
         self.workflows = workflows
         self.steps = steps
         self.confirm = confirm
@@ -241,11 +242,13 @@ public struct JobDefinition: Sendable {
         package let isRepeatable: Bool
         /// The parameters, if they are of this kind.
         package let rootParameters: (any RootParameters)?
+        /// How the undos of its steps are recorded.
+        fileprivate let undo: StepUndo
         fileprivate let run: @Sendable (JobContext) async throws -> String
 
         package func callAsFunction(_ context: JobContext) async throws -> String {
             guard let steps = context.steps else { return try await runWithLimitWait(context) }
-            return try await steps.runHandler { try await runWithLimitWait(context) }
+            return try await steps.runAttempt(undo: isRepeatable ? undo : nil) { try await runWithLimitWait(context) }
         }
 
         private func runWithLimitWait(_ context: JobContext) async throws -> String {
@@ -258,7 +261,7 @@ public struct JobDefinition: Sendable {
         /// repeatable, any other error means that nobody knows whether the job took effect.
         package func failure(of error: any Error) -> JobFailure {
             let failure = JobFailure(error)
-            if isRepeatable || error is JobFailure || error is StepError { return failure }
+            if isRepeatable || error is JobFailure || error is StepError || error is JobSuspension { return failure }
             return JobFailure(
                 .unsafe, code: failure.code,
                 message: "the job may have taken effect, and it is not safe to repeat: \(failure.message)")
@@ -277,6 +280,8 @@ public struct JobDefinition: Sendable {
     public let timeout: Duration
     /// Whether jobs may run again after they were interrupted. ``JobParameters/isRepeatable`` can forbid it for single jobs.
     public let isRepeatable: Bool
+    /// Whether a job that fails for good undoes its steps at once. Otherwise it keeps them for a retry, until somebody gives it up.
+    public let undoesOnFailure: Bool
     /// One sentence that `gaia types` shows.
     public let summary: String
     /// Whether its parameters are ``RootParameters``.
@@ -294,14 +299,18 @@ public struct JobDefinition: Sendable {
     ///   - retry: when and how often failed attempts are retried.
     ///   - timeout: how long one attempt may take.
     ///   - isRepeatable: whether a job may run again after it was interrupted.
+    ///   - undoesOnFailure: whether a job that fails for good undoes its steps at once. The job must be repeatable.
     ///   - run: the handler.
     public init<Parameters: JobParameters, Output: Encodable & Sendable>(
         _ parameters: Parameters.Type, summary: String = "", retry: RetryPolicy = RetryPolicy(),
-        timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true,
+        timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true, undoesOnFailure: Bool = false,
         run: @escaping @Sendable (Parameters, JobContext) async throws -> Output
     ) {
         (parameters as? any JobWithOutput.Type)?.requireOutput(Output.self)
-        self.init(parameters, summary: summary, retry: retry, timeout: timeout, isRepeatable: isRepeatable) {
+        self.init(
+            parameters, summary: summary, retry: retry, timeout: timeout, isRepeatable: isRepeatable,
+            undoesOnFailure: undoesOnFailure
+        ) {
             parameters, context -> String in
             try PayloadCoding.encode(try await run(parameters, context))
         }
@@ -310,11 +319,14 @@ public struct JobDefinition: Sendable {
     /// Defines a job whose handler returns nothing. The output is `null`.
     public init<Parameters: JobParameters>(
         _ parameters: Parameters.Type, summary: String = "", retry: RetryPolicy = RetryPolicy(),
-        timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true,
+        timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true, undoesOnFailure: Bool = false,
         run: @escaping @Sendable (Parameters, JobContext) async throws -> Void
     ) {
         (parameters as? any JobWithOutput.Type)?.requireOutput(Void.self)
-        self.init(parameters, summary: summary, retry: retry, timeout: timeout, isRepeatable: isRepeatable) {
+        self.init(
+            parameters, summary: summary, retry: retry, timeout: timeout, isRepeatable: isRepeatable,
+            undoesOnFailure: undoesOnFailure
+        ) {
             parameters, context -> String in
             try await run(parameters, context)
             return "null"
@@ -323,14 +335,18 @@ public struct JobDefinition: Sendable {
 
     private init<Parameters: JobParameters>(
         _: Parameters.Type, summary: String, retry: RetryPolicy, timeout: Duration, isRepeatable: Bool,
-        rendering run: @escaping @Sendable (Parameters, JobContext) async throws -> String
+        undoesOnFailure: Bool, rendering run: @escaping @Sendable (Parameters, JobContext) async throws -> String
     ) {
+        precondition(
+            isRepeatable || !undoesOnFailure,
+            "\(Parameters.type) is not repeatable, so it has no undos; remove 'undoesOnFailure'")
         self.type = Parameters.type
         self.schema = Parameters.schema
         self.outputSchema = Parameters.outputSchema
         self.retry = retry
         self.timeout = timeout
         self.isRepeatable = isRepeatable
+        self.undoesOnFailure = undoesOnFailure
         self.summary = summary
         let hasRootParameters = Parameters.self is any RootParameters.Type
         self.hasRootParameters = hasRootParameters
@@ -346,8 +362,12 @@ public struct JobDefinition: Sendable {
             }
             try parameters.validate()
             let roots = hasRootParameters ? parameters as? any RootParameters : nil
-            return Prepared(isRepeatable: isRepeatable && parameters.isRepeatable, rootParameters: roots) { context in
-                try await run(parameters, context)
+            return Prepared(
+                isRepeatable: isRepeatable && parameters.isRepeatable, rootParameters: roots,
+                undo: undoesOnFailure ? .onFailure : .onCancel
+            ) { context in
+                guard let steps = context.steps else { return try await run(parameters, context) }
+                return try await steps.runHandler { try await run(parameters, context) }
             }
         }
     }
@@ -365,7 +385,8 @@ public struct JobDefinition: Sendable {
         var definition = self
         definition.decode = { [decode] payload throws(InvalidParameters) in
             let job = try decode(payload)
-            return Prepared(isRepeatable: job.isRepeatable, rootParameters: job.rootParameters) { context in
+            return Prepared(isRepeatable: job.isRepeatable, rootParameters: job.rootParameters, undo: job.undo) {
+                context in
                 var context = context
                 context.middleware += middleware
                 return try await JobContext.$current.withValue(context) { [context] in

@@ -151,7 +151,7 @@ extension JobLimits {
     }
 
     /// Takes a permit, runs `body`, and returns the permit. It waits for the permit for at most `limit`. The default is 100 ms, or 30 s
-    /// in a job that is not repeatable.
+    /// in a job that is not repeatable. `body` cannot sleep, wait for a signal or call a job, because a wait ends the attempt.
     ///
     /// - Throws: what `body` throws, ``LimitError``, or `CancellationError`.
     public func withPermit<Value>(

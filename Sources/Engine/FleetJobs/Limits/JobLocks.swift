@@ -115,7 +115,7 @@ extension JobContext {
     ///   - name: 1 to 200 bytes. All services that use the same database share the names.
     ///   - limit: how long to wait for the lock, at most an hour. With zero, it does not wait.
     ///   - isolation: the caller's actor. Leave it out.
-    ///   - body: the work that needs the lock.
+    ///   - body: the work that needs the lock. It cannot sleep, wait for a signal or call a job, because a wait ends the attempt.
     /// - Throws: what `body` throws, or ``LockError`` if the lock could not be taken.
     public func withLock<Value>(
         _ name: String, within limit: Duration = .seconds(10), isolation: isolated (any Actor)? = #isolation,
@@ -123,8 +123,10 @@ extension JobContext {
     ) async throws -> Value {
         try LockLimit.check(name)
         let grant = try await locks.acquire(name, within: max(.zero, min(limit, LockLimit.waitMax)))
+        steps?.note("the lock '\(name)'", isHeld: true)
         let result: Result<Value, any Error>
         do { result = .success(try await body(grant)) } catch { result = .failure(error) }
+        steps?.note("the lock '\(name)'", isHeld: false)
         await locks.release(grant)
         return try result.get()
     }

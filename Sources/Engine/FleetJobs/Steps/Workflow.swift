@@ -213,6 +213,7 @@ extension JobContext {
     ///
     /// The jobs start only when this job has succeeded or waits in a step, so no part of a plan runs without the rest. They stay if
     /// this attempt fails. Give them the same keys in every attempt, so that the next attempt adds only those that are missing.
+    /// While the job winds down, only an undo can enqueue jobs. In the handler itself this does nothing then.
     ///
     /// - Parameters:
     ///   - jobs: any number. They pass the middleware of this job's definition, and get the trace context of this job.
@@ -229,7 +230,7 @@ extension JobContext {
             throw WorkflowError.invalid(
                 "no job was enqueued: give either 'always' or 'onFailure', and only with 'before'")
         }
-        if jobs.isEmpty { return }
+        if try jobs.isEmpty || steps?.allowsEnqueue() == false { return }
         try await middleware[...].send(jobs, invalid: WorkflowError.invalid) { jobs in
             if let flaw = after.flaw(for: jobs) { throw WorkflowError.invalid("no job was enqueued: \(flaw)") }
             var identity: JobIdentity?

@@ -1,0 +1,194 @@
+// What steps and waits have in common: their names, their recorded ends, the check for a deploy, and winding down.
+
+/// What a handler says about a step or a wait.
+struct StepDeclaration: Sendable {
+    /// Takes the step back. It gets the name under which the step is recorded, and its result as JSON text.
+    typealias Undo = @Sendable (_ step: String, _ output: String) async throws -> Void
+
+    let name: String
+    var formerly: String?
+    var isInserted = false
+    var undo: Undo?
+}
+
+extension AttemptSteps {
+    /// A step, a wait or a group that the handler has reached.
+    struct Visit {
+        /// The name under which it is recorded. That can be its former name.
+        let name: String
+        let kind: StepKind
+        let row: RecordedStep?
+        let isNew: Bool
+        /// The options of its writes.
+        let options: StepOptions
+        let undo: StepDeclaration.Undo?
+
+        /// How it has ended in an earlier attempt.
+        var recordedEnd: StepAnswer? {
+            switch row?.answer {
+            case .succeeded, .failed, .timedOut, .invalid: row?.answer
+            default: nil
+            }
+        }
+    }
+
+    /// Whether this code only replays the handler, to find the undos of a job that winds down.
+    var isWindingDown: Bool { undoReason != nil && !place.isUndo }
+
+    var cancellation: JobCancellation { JobCancellation(reason: undoReason ?? "") }
+
+    /// Checks that the handler may be here, takes the name, and finds its row.
+    func visit(_ declaration: StepDeclaration, kind: StepKind) async throws -> Visit {
+        let place = place
+        try checkPlace(of: declaration, kind: kind, place)
+        let record = try await record()
+        let name = declaration.formerly.flatMap { !record.knows(declaration.name) && record.knows($0) ? $0 : nil }
+        let visit = Visit(
+            name: name ?? declaration.name, kind: kind, row: record[name ?? declaration.name],
+            isNew: !record.knows(name ?? declaration.name) && !declaration.isInserted,
+            options: StepOptions(undo: declaration.undo == nil ? nil : read(\.undo), within: place.body?.name),
+            undo: declaration.undo)
+        try update { state in
+            if isWindingDown, state.missedUndos.isEmpty { throw cancellation }
+            if let reason = state.started[visit.name] {
+                throw StepError.indeterminate(step: visit.name, reason: reason)
+            }
+            guard state.attempt.take(visit.name) else { throw StepError.repeated(step: visit.name) }
+        }
+        guard let row = visit.row else { return visit }
+        guard row.kind == kind else {
+            throw StepError.invalid(
+                "the step '\(visit.name)' was recorded as a \(row.kind), and is a \(kind) now; give it another name")
+        }
+        if isWindingDown {
+            try register(visit, row)
+        } else if let undo = visit.options.undo, row.undo != undo {
+            try await releasingName(of: visit) {
+                _ = try await write(.declare, step: visit.name, options: StepOptions(undo: undo))
+            }
+        }
+        return visit
+    }
+
+    /// After an error that says nothing about the step, such as a lost connection, the handler can use its name again.
+    func releasingName<Value>(
+        of visit: Visit, isolation: isolated (any Actor)? = #isolation, _ work: () async throws -> Value
+    ) async throws -> Value {
+        do { return try await work() } catch {
+            update { state in
+                state.attempt.giveBack(visit.name)
+                state.started[visit.name]? = JobFailure(error).description
+            }
+            throw error
+        }
+    }
+
+    /// Returns when a step, a wait or a group without a recorded end may begin.
+    func awaitTurn(of visit: Visit) async throws {
+        if isWindingDown { throw cancellation }
+        let place = place
+        let mustHold = try update { state in
+            if place.body == nil, state.attempt.isStopped(place.branch, at: [visit.name]) { throw BranchStopped() }
+            return visit.isNew && !state.attempt.hasReachedGuardedSteps
+        }
+        try Task.checkCancellation()
+        guard mustHold else { return }
+        try await pause(at: visit.name, for: .guardedSteps(outer: place.body.map { ExactText($0.outermost) }))
+    }
+
+    /// The JSON text of a step that has ended, or the error for the handler. Both are the same at first and in each replay.
+    static func output(of answer: StepAnswer, _ visit: Visit) throws -> String {
+        struct Failure: Decodable { var state, code, message: String? }
+        let name = visit.name
+        switch try accepted(answer, step: name) {
+        // 'repeated': the body has called gaia.record_step.
+        case .succeeded(let output), .repeated(let output): return output
+        case .skipped: return "null"
+        case .timedOut: throw StepError.timedOut(step: name)
+        case .failed(let text):
+            let error = try PayloadCoding.decode(Failure.self, from: Array(text.utf8))
+            let (code, message) = (error.code ?? "error", error.message ?? "")
+            guard visit.kind == .call else { throw StepError.failed(step: name, code: code, message: message) }
+            throw StepError.callFailed(
+                step: name, state: error.state.flatMap(JobState.init(rawValue:)) ?? .discarded, code: code,
+                message: message)
+        case .withdrawn:
+            throw StepError.invalid(
+                "the step '\(name)' was withdrawn when its branch was stopped, and is outside of that branch now; keep the "
+                    + "branches of a group in their order, or give the group and its steps other names")
+        case .running, .started, .retrying, .again, .forgotten, .waiting, .stale, .invalid:
+            throw StepError.invalid("the step '\(name)' got the unexpected answer '\(answer)'; run 'gaia doctor'")
+        }
+    }
+
+    /// See ``JobContext/removed(_:)``.
+    func remove(_ name: String) async throws {
+        if undoReason != nil { return }
+        let record = try await record()
+        guard record[name]?.isGuarded == true else { return }
+        if read(\.attempt.isClosed) { throw JobSuspension() }
+        if record.hasOutstandingUndo(name) {
+            throw refuse(
+                "the step '\(name)' has an undo that this job may still need, so it cannot be declared as removed; keep the "
+                    + "step until such jobs have ended, or resolve it as skipped")
+        }
+        _ = try await write(.skip, step: name)
+        update { $0.attempt.reach(name) }
+    }
+
+    // MARK: Winding down
+
+    /// Runs the handler itself. If the job winds down, that only finds its undos, and they run afterwards, the newest first.
+    func runHandler(_ handler: () async throws -> String) async throws -> String {
+        guard undoReason != nil else { return try await handler() }
+        let record = try await record()
+        let outstanding = Set(record.steps { name, _ in record.hasOutstandingUndo(name) }.keys)
+        update { ($0.missedUndos, $0.undos) = (outstanding, []) }
+        do {
+            if !outstanding.isEmpty { _ = try await handler() }
+        } catch {
+            // The next attempt may get further.
+            if Self.mayPass(error), !read(\.missedUndos.isEmpty) { throw error }
+        }
+        var place = place
+        place.isUndo = true
+        do {
+            for undo in read(\.undos).sorted(by: { $0.number > $1.number }) {
+                try await Self.$place.withValue(place) { try await undo.run() }
+            }
+        } catch StepError.failed, StepError.callFailed {
+            // The ledger has the failure, and raises the alarm. Earlier steps may depend on this one, so their undos do not run.
+        }
+        throw cancellation
+    }
+
+    /// The outstanding undos that the replay has not reached.
+    package var missedUndos: [String] { read(\.missedUndos).sorted().map(\.text) }
+
+    /// Whether another attempt may not get this error.
+    static func mayPass(_ error: any Error) -> Bool {
+        !(error is BranchStopped) && ![.permanent, .unsafe].contains(JobFailure(error).kind)
+    }
+
+    /// Throws after the last outstanding undo, so that no further code of the handler runs.
+    private func register(_ visit: Visit, _ row: RecordedStep) throws {
+        guard let undo = visit.undo, case .succeeded(let output) = row.answer else { return }
+        let name = visit.name
+        try update { state in
+            guard state.missedUndos.remove(ExactText(name)) != nil else { return }
+            state.undos.append((row.number, { try await undo(name, output) }))
+            if state.missedUndos.isEmpty { throw cancellation }
+        }
+    }
+
+    /// Whether `enqueue` does anything here. It does not in the replay of a job that winds down, or in a stopped branch.
+    func allowsEnqueue() throws -> Bool {
+        let place = place
+        if place.body != nil { return true }
+        if isWindingDown { return false }
+        return try update { state in
+            if state.attempt.isClosed, state.attempt.ending != nil { throw JobSuspension() }
+            return state.attempt.groups(stopping: place.branch).isEmpty
+        }
+    }
+}

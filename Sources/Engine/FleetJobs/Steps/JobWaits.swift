@@ -1,0 +1,175 @@
+// Sleeps, signals and calls, as a handler sees them.
+
+extension JobContext {
+    /// Waits without a slot and without using an attempt. The attempt ends, and the handler runs again when the time is over.
+    ///
+    /// Only the handler's own task, or that of a branch of `all` or `first`, can wait, and not while it holds a lock or a permit.
+    /// Do not leave a child task running beside a wait, because the end of the attempt cancels it.
+    ///
+    /// - Parameters:
+    ///   - name: the name of this step.
+    ///   - duration: from zero to ten years. It counts from the first attempt that gets here.
+    ///   - formerly: the name that this step had before a deploy.
+    ///   - isInserted: says that a deploy has put this step before others.
+    /// - Throws: ``JobSuspension`` until the time is over; ``JobCancellation``, ``StepError``, ``ClaimLost``, `CancellationError`.
+    public func sleep(_ name: String, for duration: Duration, formerly: String? = nil, isInserted: Bool = false)
+        async throws
+    {
+        let declaration = StepDeclaration(name: name, formerly: formerly, isInserted: isInserted)
+        _ = try await steps(for: name).wait(declaration, kind: .sleep) { _, write in try await write(.sleep(duration)) }
+    }
+
+    /// Waits for a signal, as ``sleep(_:for:formerly:isInserted:)`` waits for a time. A signal that was sent earlier is kept until the job reads it.
+    ///
+    /// - Parameters:
+    ///   - name: the name of the signal.
+    ///   - type: the type of its payload.
+    ///   - limit: how long to wait, at most ten years. Nil waits until the job is cancelled or its deadline has passed.
+    ///   - step: the name of this step, by default that of the signal. Each step reads one signal, the oldest first. So a loop needs
+    ///     a name for each round.
+    ///   - formerly: the name that this step had before a deploy.
+    ///   - isInserted: says that a deploy has put this step before others.
+    /// - Returns: the payload.
+    /// - Throws: ``StepError/timedOut(step:)``, and the errors of ``sleep(_:for:formerly:isInserted:)``.
+    @discardableResult
+    public func signal<Payload: Decodable>(
+        _ name: String, as type: Payload.Type = RawJSON.self, within limit: Duration? = nil, step: String? = nil,
+        formerly: String? = nil, isInserted: Bool = false
+    ) async throws -> Payload {
+        let declaration = StepDeclaration(name: step ?? name, formerly: formerly, isInserted: isInserted)
+        if let flaw = StepLimit.flaw(inName: name) { throw StepError.invalid(flaw) }
+        let (step, payload) = try await steps(for: name).wait(declaration, kind: .signal) { _, write in
+            try await write(.signal(name, within: limit))
+        }
+        return try Self.decode(payload, of: step)
+    }
+
+    /// Enqueues a child job and waits for it, as ``sleep(_:for:formerly:isInserted:)`` waits for a time.
+    ///
+    /// ```swift
+    /// let label = try await context.call("ship", Ship(order)) { $0.attemptsMax = 3 }
+    /// ```
+    ///
+    /// - Parameters:
+    ///   - name: the name of this step.
+    ///   - parameters: the child's input. The child passes the middleware of this job's definition.
+    ///   - formerly: the name that this step had before a deploy.
+    ///   - isInserted: says that a deploy has put this step before others.
+    ///   - undo: takes the call back if the job winds down after the child has succeeded.
+    ///   - configure: sets the child's options. Its key is made from this job and the step. If you set the key of a job that exists
+    ///     with the same payload, the call waits for that job. The child has this job's priority, unless you set one.
+    /// - Returns: the child's output.
+    /// - Throws: ``StepError/callFailed(step:state:code:message:)``, and the errors of ``sleep(_:for:formerly:isInserted:)``.
+    @discardableResult
+    public func call<Parameters: JobWithOutput>(
+        _ name: String, _ parameters: Parameters, formerly: String? = nil, isInserted: Bool = false,
+        undo: Undo<Parameters.Output>? = nil, configure: (inout Job) -> Void = { _ in }
+    ) async throws -> Parameters.Output {
+        let declaration = StepDeclaration(
+            name: name, formerly: formerly, isInserted: isInserted, undo: undo?.bound(to: self))
+        return try await call(declaration, configure) { try Job(calling: parameters, key: $0) }
+    }
+
+    /// Calls a job whose parameters do not name the type of its output.
+    @discardableResult @_disfavoredOverload
+    public func call(
+        _ name: String, _ parameters: some JobParameters, formerly: String? = nil, isInserted: Bool = false,
+        undo: Undo<RawJSON>? = nil, configure: (inout Job) -> Void = { _ in }
+    ) async throws -> RawJSON {
+        let declaration = StepDeclaration(
+            name: name, formerly: formerly, isInserted: isInserted, undo: undo?.bound(to: self))
+        return try await call(declaration, configure) { try Job(calling: parameters, key: $0) }
+    }
+
+    /// Calls a job by the name of its type, such as a built-in job or one that is written in another language.
+    ///
+    /// ```swift
+    /// struct Hash: Decodable { var digest: String }
+    /// let hash = try await context.call("hash", "file.hash.v1", ["path": "data:\(name)"], as: Hash.self)
+    /// ```
+    ///
+    /// - Parameters:
+    ///   - name: the name of this step.
+    ///   - type: the child's type.
+    ///   - payload: the child's input. Only the worker that gets the child checks it.
+    ///   - output: has the members of the child's output that you need.
+    ///   - formerly: the name that this step had before a deploy.
+    ///   - isInserted: says that a deploy has put this step before others.
+    ///   - undo: takes the call back if the job winds down after the child has succeeded.
+    ///   - configure: sets the child's options, as in the other calls.
+    @discardableResult
+    public func call<Output: Decodable>(
+        _ name: String, _ type: JobType, _ payload: JSONLiteral, as output: Output.Type, formerly: String? = nil,
+        isInserted: Bool = false, undo: Undo<Output>? = nil,
+        configure: (inout Job) -> Void = { _ in }
+    ) async throws -> Output {
+        let declaration = StepDeclaration(
+            name: name, formerly: formerly, isInserted: isInserted, undo: undo?.bound(to: self))
+        return try await call(declaration, configure) { try Job(calling: type, payload, key: $0) }
+    }
+
+    /// Calls a job by the name of its type, and returns its output as it is.
+    @discardableResult
+    public func call(
+        _ name: String, _ type: JobType, _ payload: JSONLiteral, formerly: String? = nil, isInserted: Bool = false,
+        undo: Undo<RawJSON>? = nil, configure: (inout Job) -> Void = { _ in }
+    ) async throws -> RawJSON {
+        try await call(
+            name, type, payload, as: RawJSON.self, formerly: formerly, isInserted: isInserted, undo: undo,
+            configure: configure)
+    }
+
+    /// - Parameter makeChild: gets the default key.
+    func call<Output: Decodable>(
+        _ declaration: StepDeclaration, _ configure: (inout Job) -> Void, makeChild: (_ key: String) throws -> Job
+    ) async throws -> Output {
+        let (name, output) = try await steps(for: declaration.name).wait(declaration, kind: .call) { name, write in
+            func invalid(_ reason: String) -> StepError {
+                .invalid("the step '\(name)' cannot call its job: \(reason)")
+            }
+            let defaultKey = "call/\(identity)/\(name)"
+            var child: Job
+            do { child = try makeChild(defaultKey) } catch { throw invalid("the parameters are not valid: \(error)") }
+            configure(&child)
+            var answer = StepAnswer.waiting
+            try await middleware[...].send([child], invalid: invalid) { jobs in
+                let document: String
+                do { document = try Self.document(of: jobs[0], defaultKey) } catch { throw invalid("\(error)") }
+                answer = try await write(.call(document: document))
+            }
+            return answer
+        }
+        if Output.self == RawJSON.self, let json = RawJSON(unchecked: output) as? Output { return json }
+        return try Self.decode(output, of: name)
+    }
+
+    /// Leaves the default key out. The ledger makes it, because it shortens long keys and gives a repeated call a new child.
+    private static func document(of child: Job, _ defaultKey: String) throws -> String {
+        if let flaw = child.flawInOrder { throw InvalidJobDocument(flaw) }
+        let hasKey = ExactText(child.key) != ExactText(defaultKey)
+        let document = JobDocument(job: child, payload: try RawJSON(child.payload).text, delay: nil)
+        _ = try JobDocument(Array(document.with { if !hasKey { $0.key = "child" } }.line.utf8))
+        return document.line(hasKey: hasKey, hasPriority: child.priorityMark.isSet)
+    }
+}
+
+extension Job {
+    /// The child of a call.
+    init(calling parameters: some JobParameters, key: String) throws {
+        try parameters.validate()
+        try self.init(parameters, key: key)
+    }
+
+    init(calling type: JobType, _ payload: JSONLiteral, key: String) throws {
+        self.init(type: type, key: key, payload: Array(try PayloadCoding.encode(payload).utf8))
+    }
+}
+
+extension Duration {
+    /// A number of minutes.
+    public static func minutes(_ count: Int) -> Duration { .seconds(count) * 60 }
+    /// A number of hours.
+    public static func hours(_ count: Int) -> Duration { .seconds(count) * 3_600 }
+    /// A number of days of 24 hours.
+    public static func days(_ count: Int) -> Duration { .seconds(count) * 86_400 }
+}
