@@ -24,10 +24,10 @@ extension Worker {
     /// - Parameters:
     ///   - type: the type in the metrics. Nil for that of the subsystem's definition.
     ///   - settled: the time from the worker's report until the outcome was written and published.
+    ///   - isDeferred: see ``CompletionAnswer/deferred``.
     package func count(
         _ settlement: Settlement, of job: Job, as type: JobType?, _ ownership: Ownership, by worker: Int64,
-        ran: Duration,
-        settled: Duration
+        ran: Duration, settled: Duration, isDeferred: Bool
     ) {
         if let metrics = (type ?? definitions[job.type.subsystem]?.type).map(jobMetrics.of) {
             if let wait = ownership.wait { metrics.took(max(wait, .zero), .queued) }
@@ -36,7 +36,7 @@ extension Worker {
             metrics.ended(JobMetrics.Outcome(settlement))
         }
         if settlement.state.isFinal { rateMeter.withLock { $0.count(1, of: worker, at: .now) } }
-        note(settlement, job.identity, attempt: ownership.attempt) {
+        note(settlement, job.identity, attempt: ownership.attempt, isDeferred: isDeferred) {
             .job(job.identity, attempt: ownership.attempt, traceparent: job.traceparent)
         }
     }

@@ -14,6 +14,8 @@ package protocol EndingAttempt {
     var isRepeatable: Bool { get }
     /// The server that has stored the jobs that the attempt has enqueued; nil if it has enqueued none.
     var enqueuedOn: String? { get }
+    /// Whether this attempt or an earlier one may have written a step. Then the ledger can defer the job's end.
+    var hasSteps: Bool { get }
 }
 
 extension EndingAttempt {
@@ -44,10 +46,19 @@ extension EndingAttempt {
     func completion(_ settlement: Settlement, number: Int, ifStepsFinished: Settlement? = nil) -> Completion {
         var completion = Completion(
             identity: identity, owner: owner, token: ownership.token, attempt: number, settlement: settlement,
-            ifStepsFinished: ifStepsFinished)
+            ifStepsFinished: ifStepsFinished, hasSteps: hasSteps)
         completion.requireJobs(
             enqueuedOn: enqueuedOn, isRepeatable: isRepeatable, isUndoing: ownership.undoReason != nil)
         return completion
+    }
+
+    /// The settlement that metrics and logs report for a completion that was written.
+    ///
+    /// If the ledger has deferred an ending, no worker sees the job end. So the attempt that has decided the end reports it, and
+    /// an alert about discarded jobs does not miss this one. The replay that runs the undos does not report it again.
+    package func reported(_ completion: Completion) -> Settlement {
+        guard let deferred = completion.deferred, ownership.undoReason == nil else { return completion.settlement }
+        return deferred
     }
 
     /// The messages to publish when the ledger has stored a settlement.
@@ -85,4 +96,5 @@ extension Run: EndingAttempt {
     package var job: Job { arrival.job }
     package var isRepeatable: Bool { arrival.run.isRepeatable }
     package var enqueuedOn: String? { handler.enqueuedOn.withLock(\.self) }
+    package var hasSteps: Bool { ownership.hasSteps || handler.steps.withLock(\.self)?.hasWritten == true }
 }

@@ -259,7 +259,9 @@ extension Worker {
         configuration.fault?.reach(.completed, settledRuns.map(\.run.arrival.job.key))
         let now = ContinuousClock.now
         if let worker = written.first?.run.owner.worker {
-            let finished = zip(written, answers).count { $0.1 != .fenced && $0.0.settlement.state.isFinal }
+            let finished = zip(written, answers).count { (settled: SettledRun, answer: CompletionAnswer) -> Bool in
+                answer != .fenced && settled.run.reported(settled.completion).state.isFinal
+            }
             rateMeter.withLock { $0.count(finished, of: worker, at: now) }
         }
         // All jobs of a batch have the same time of completion.
@@ -275,7 +277,8 @@ extension Worker {
                     metadata: metadata(run))
                 return CompletionResult(run, nil, isFenced: true)
             }
-            run.arrival.metrics.ended(JobMetrics.Outcome(settled.settlement))
+            let reported = run.reported(settled.completion)
+            run.arrival.metrics.ended(JobMetrics.Outcome(reported))
             history.count(
                 settled.settlement, of: run.arrival.job.type, run.ownership, ran: settled.ended - run.startedAt)
             trace(run)?.completed(at: now)
@@ -284,7 +287,7 @@ extension Worker {
                 return CompletionResult(run, nil)
             }
             if let finishedAt, finishedAt != moment?.time { moment = (finishedAt, finishedAt.iso8601) }
-            note(settled.settlement, run.identity, attempt: settled.attempt) { metadata(run) }
+            note(reported, run.identity, attempt: settled.attempt, isDeferred: settled.completion.deferred != nil) { metadata(run) }
             var publication = Publication(
                 settled, finishedAt: finishedAt == nil ? nil : moment?.text, attempt: attempt, waiters,
                 worker: configuration.name, slow: configuration.slow)
@@ -297,7 +300,10 @@ extension Worker {
     }
 
     /// Counts and logs the end of an attempt.
-    func note(_ settlement: Settlement, _ identity: JobIdentity, attempt: Int, metadata: () -> Logger.Metadata) {
+    ///
+    /// - Parameter isDeferred: see ``CompletionAnswer/deferred``.
+    func note(_ settlement: Settlement, _ identity: JobIdentity, attempt: Int, isDeferred: Bool, metadata: () -> Logger.Metadata) {
+        let later = isDeferred ? "; the job ends after its children and undos" : ""
         switch settlement {
         case .succeed: counters.count(.succeeded)
         case .retry(let failure, let delay, _):
@@ -312,14 +318,15 @@ extension Worker {
         case .snooze: counters.count(.retried)
         case .suspend:
             counters.count(.suspended)
-            logger.debug("suspended: \(identity) waits for a sleep, a signal or a call", metadata: metadata())
+            let awaited = isDeferred ? "the leader to end it" : "a sleep, a signal or a call"
+            logger.debug("suspended: \(identity) waits for \(awaited)", metadata: metadata())
         case .discard(let failure):
             counters.count(.discarded)
             logger.notice(
-                "discarded: \(identity) after attempt \(attempt): \(failure.code)", metadata: metadata())
+                "discarded: \(identity) after attempt \(attempt): \(failure.code)\(later)", metadata: metadata())
         case .cancel:
             counters.count(.discarded)
-            logger.notice("cancelled: \(identity) in attempt \(attempt)", metadata: metadata())
+            logger.notice("cancelled: \(identity) in attempt \(attempt)\(later)", metadata: metadata())
         case .markIndeterminate(let failure):
             counters.count(.discarded)
             logger.warning(

@@ -41,11 +41,12 @@ actor PullDuty {
         for (claim, failure) in watch.expired(claims, at: .now) {
             do {
                 let receipt = try await store.expire(claim, with: failure, term: term)
-                guard case .written(let attempt, let settlement, _, _) = receipt else { continue }
+                guard case .written(let attempt, let completion, _, _) = receipt else { continue }
+                let (settlement, reported) = (completion.settlement, attempt.reported(completion))
                 history.count(settlement, of: attempt.job.type, attempt.ownership, ran: attempt.duration)
-                JobMetrics.count(settlement, of: attempt.job.type, in: record.factory)
+                JobMetrics.count(reported, of: attempt.job.type, in: record.factory)
                 logger.notice(
-                    "\(settlement.state.rawValue): \(claim.id.identity) on \(attempt.worker): \(failure.message)")
+                    "\(reported.state.rawValue): \(claim.id.identity) on \(attempt.worker): \(failure.message)")
                 // The result of a job that has ended is published like any other that the leader finds.
                 if !settlement.state.isFinal { events += receipt.publication(slow: .zero).bestEffort }
             } catch  where DatabaseFault.isLocal(error) {

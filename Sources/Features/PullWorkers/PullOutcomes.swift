@@ -158,11 +158,11 @@ final class PullOutcomes: Sendable {
         let (worker, all) = (intake.worker, requests.flatMap(\.receipts))
         worker?.countBatch(outcomes: all.count, fenced: all.count { $0.state == nil })
         for (receipts, report) in requests {
-            for case .written(let attempt, let settlement, _, _) in receipts {
-                history.count(settlement, of: attempt.job.type, attempt.ownership, ran: attempt.duration)
+            for case .written(let attempt, let completion, _, _) in receipts {
+                history.count(completion.settlement, of: attempt.job.type, attempt.ownership, ran: attempt.duration)
                 worker?.count(
-                    settlement, of: attempt.job, as: countedType(attempt.job.type), attempt.ownership,
-                    by: report.caller.owner.worker, ran: attempt.duration, settled: .now - report.receivedAt)
+                    attempt.reported(completion), of: attempt.job, as: countedType(attempt.job.type), attempt.ownership,
+                    by: report.caller.owner.worker, ran: attempt.duration, settled: .now - report.receivedAt, isDeferred: completion.deferred != nil)
             }
         }
     }

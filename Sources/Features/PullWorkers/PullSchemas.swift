@@ -19,6 +19,14 @@ extension JSONSchema {
     .named("FencingToken")
     static let stepName = JSONSchema.string("At most 200 bytes.", length: 1...200, pattern: #"^[^\x00-\x1f\x7f/]+$"#)
         .named("StepName")
+    static let stepOrUndoName = JSONSchema.string(
+        "At most 200 bytes. The undo of a step has `undo:` before that name.", length: 1...205,
+        pattern: #"^[^\x00-\x1f\x7f/]+$"#
+    ).named("StepOrUndoName")
+    static let undo = JSONSchema.choice(
+        ["on-cancel", "on-failure"],
+        "The step has an undo. `on-cancel`: it runs if the job is cancelled, passes its deadline or is given up. `on-failure`: also if it fails for good."
+    )
     package static let jobID = JSONSchema.string("`SUBSYSTEM/KEY`, from the claim.", format: "job-id").named("JobID")
     package static let workerStatus = JSONSchema.choice(
         ["ready", "busy", "waiting", "draining"],
@@ -188,32 +196,40 @@ extension JSONSchema {
     static let stepResult = JSONSchema.object(
         required: [
             "state": .choice([
-                "succeeded", "started", "forgotten", "waiting", "timed-out", "failed", "cancelled", "erased",
-                "too-large", "removed",
-            ]), "kind": .choice(["step", "sleep", "signal", "call"]),
+                "running", "started", "retrying", "waiting", "succeeded", "failed", "timed-out", "withdrawn", "again",
+                "skipped", "forgotten", "erased", "too-large", "removed",
+            ]), "kind": .choice(["step", "sleep", "signal", "call", "all", "first"]),
         ],
         optional: [
-            "output": .any("If it has succeeded: its result, the payload of the signal, or the output of the child."),
+            "number": .integer("Its place in the order in which the steps were first written. Undos run from the highest."),
+            "undo": .undo, "guarded": .boolean("A replay must reach this step before it begins a new one."),
+            "skipped": .boolean("The job goes on without it: it needs no undo, and a replay need not reach it."),
+            "within": .string("The step in whose body it has run."),
+            "failures": .integer("How often its body has failed."),
+            "output": .any(
+                "If it has succeeded: its result, the payload of the signal, or the output of the child. A group has `branch` in it."
+            ),
             "error": .object(
-                "If it has ended without an output. `code` is `signal.timed-out`, `call.failed`, `cancelled` or `step.invalid`. After the action `fail`, it is what you sent.",
+                "If it has failed. `code` is `signal.timed-out`, `call.failed` or `step.invalid`. After the action `fail`, it is what you sent.",
                 required: ["code": .string(), "message": .string()],
-                optional: ["cause": .any("The child's error and `state`."), "kind": .string(), "class": .string()]),
+                optional: ["cause": .any("The child's error and `state`."), "kind": .string()]),
             "job": .jobID.described("The child of a call."),
-            "next": .string("If it is `waiting`: what to do, for people."),
+            "next": .string("If the attempt must end: what to do, for people."),
         ]
     ).named("StepResult")
 
     fileprivate static let claimedJob = JSONSchema.object(
         required: [
             "id": .jobID, "token": .fencingToken, "type": .string(), "key": .string("The key that its producer chose."),
-            "idempotency_key": .string("Pass it to other services. It is `id`, until a retry changes the payload."),
+            "idempotency_key": .string("Pass it to other services. It is `id`, until a retry repeats the job, or corrects it after a refusal."),
             "step_keys": .map(
-                of: .string(), "The idempotency keys of repeated steps. Any other step has `idempotency_key/NAME`."),
+                of: .string(), "The idempotency keys of the steps that have got a new one. Any other step has `id/NAME`."),
             "payload": .payload, "attempt": .integer(in: 1...Int.max), "max_attempts": .integer(),
             "claim_limit_ms": .integer("The claim ends after this time without progress."),
-            "steps": .map(of: .stepResult, "The finished steps, by name."),
+            "steps": .map(of: .stepResult, "All steps that earlier attempts have written, by name."),
         ],
         optional: [
+            "undo_reason": .string("Only if the job winds down: why. Replay its steps, and then run their undos."),
             "deadline_ms": .integer("The time from the claim to the job's deadline.").orNull,
             "subject": .string().orNull, "group": .string("The tokens of a group's jobs rise across the group.").orNull,
             "traceparent": .string().orNull, "run": .string("The run that the job belongs to.").orNull,
@@ -361,7 +377,7 @@ extension PullSchemas {
             case .fail: "Fail jobs. The kind of the failure decides whether a job is retried."
             case .snooze: "Postpone jobs. They run again later, and use no attempt."
             case .suspend:
-                "End attempts that must wait. Send it after a step has answered `waiting`. The jobs run again when a wait is over, and use no attempt."
+                "End attempts that must wait. Send it after a step has answered `waiting`, and release all locks and permits first. The jobs run again when a wait is over, and use no attempt. After `retrying`, they are retried."
             case .release:
                 "Give jobs back. They wait again, and use no attempt. From its second release on, a job waits behind the others. A cancelled job ends."
             case .leave: "End the lease. The worker's jobs go to others at once."

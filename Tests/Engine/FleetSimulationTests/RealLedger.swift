@@ -101,7 +101,7 @@ struct RealLedger: Sendable {
                 written.append(
                     Completion(
                         identity: job, owner: try await store.lastOwner(of: job), token: completion.token, attempt: 1,
-                        settlement: completion.settlement))
+                        settlement: completion.settlement, hasSteps: false))
             }
             return try await store.complete(written, worker: "w").map(\.words).joined(separator: ", ")
         case .answered(let key, let replyTo):
@@ -375,6 +375,7 @@ extension CompletionAnswer {
         switch self {
         case .settled(_, let attempt, let waiters):
             "settled in attempt \(attempt), waiters \(waiters.compactMap { $0.replyTo.flatMap { Int($0) } }.sorted())"
+        case .deferred: "deferred"
         case .fenced: "fenced"
         }
     }

@@ -115,19 +115,12 @@ struct StepWorkerTests {
         arguments: [false, true])
     func calls(isFair: Bool) async throws {
         let caller = Work.definition(Recorder()) { _, context in
-            try await withThrowingTaskGroup(of: String.self) { group in
-                for price in 0..<20 {
-                    group.addTask {
-                        do {
-                            return try await context.call(
-                                "ship-\(price)", Ship(Order(price: price), 0, Approval(by: "a")))
-                        } catch StepError.callFailed(_, .discarded, let code, _) { return code }
-                    }
-                }
-                var answers: [String] = []
-                for try await answer in group { answers.append(answer) }
-                return "\(Set(answers).count) \(answers.max() ?? "")"
+            let answers: [String] = try await context.all("ships", Array(0..<20)) { (price: Int) async throws -> String in
+                do {
+                    return try await context.call("ship-\(price)", Ship(Order(price: price), 0, Approval(by: "a")))
+                } catch StepError.callFailed(_, .discarded, let code, _) { return code }
             }
+            return "\(Set(answers).count) \(answers.max() ?? "")"
         }
         try await TestFleet.use(dispatchers: 1, definitions: [caller, Self.ship], configure: { $0.slotsDefault = 1 }) {
             fleet in

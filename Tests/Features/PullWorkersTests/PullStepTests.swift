@@ -11,14 +11,14 @@ import WebTestKit
 
 extension PullTestWorker {
     @discardableResult
-    fileprivate func step(_ action: String, _ name: String, _ job: JSONValue, _ more: String = "") async throws
+    func step(_ action: String, _ name: String, _ job: JSONValue, _ more: String = "") async throws
         -> HTTPAnswer
     {
         try await ask("step", job, #", "action": "\#(action)", "name": "\#(name)""# + more)
     }
 
     /// - Returns: the job's new state, or the code of the error.
-    fileprivate func end(_ verb: String, _ job: JSONValue, _ more: String = "") async throws -> String {
+    func end(_ verb: String, _ job: JSONValue, _ more: String = "") async throws -> String {
         let answer = try await insist { try await send(verb, job: job, more) }
         return answer.json["jobs"]?[0]?["state"]?.string ?? answer.word
     }
@@ -30,13 +30,13 @@ extension HTTPAnswer {
 }
 
 extension PullFleet {
-    fileprivate func signal(_ name: String, to key: String, _ payload: String = "null") async throws {
+    func signal(_ name: String, to key: String, _ payload: String = "null") async throws {
         let job = JobIdentity(subsystem: "demo", key: key)
         _ = try await store.signal(JobSignal(name, to: job, payload: RawJSON(payload)))
     }
 
     /// A worker with the job `demo/k`.
-    fileprivate func working() async throws -> (PullTestWorker, JSONValue) {
+    func working() async throws -> (PullTestWorker, JSONValue) {
         let worker = try await register("w", #", "slots": 5"#)
         try await enqueue("k")
         return (worker, try await worker.claim())

@@ -85,7 +85,7 @@ struct LedgerBench: Benchmark {
             guard case .claimed(let ownership) = claim else { throw failure("\(job.key) was not claimed: \(claim)") }
             return Completion(
                 identity: job.identity, owner: owner, token: ownership.token, attempt: ownership.attempt,
-                settlement: .succeed(output: "null"))
+                settlement: .succeed(output: "null"), hasSteps: false)
         }
         let answers = try await store.complete(completions, worker: "bench")
         if answers.contains(.fenced) { throw failure("a job was not completed") }

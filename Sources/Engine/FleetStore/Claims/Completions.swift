@@ -15,11 +15,16 @@ package struct Completion: Sendable {
     fileprivate var enqueued: (server: String, isRepeatable: Bool, isUndoing: Bool)?
     /// For its error, if the batch has the completions of several workers.
     package var workerName: String?
+    /// The ending that the ledger has taken over: see ``CompletionAnswer/deferred``. The settlement is `suspend` then.
+    package private(set) var deferred: Settlement?
+    private let hasSteps: Bool
 
+    /// - Parameter hasSteps: pass false only if no attempt of the job has written a step. That saves two statements.
     package init(
         identity: JobIdentity, owner: WorkerEpoch, token: Int64, attempt: Int, settlement: Settlement,
-        ifStepsFinished: Settlement? = nil
+        ifStepsFinished: Settlement? = nil, hasSteps: Bool = true
     ) {
+        self.hasSteps = hasSteps
         self.identity = identity
         self.owner = owner
         self.token = token
@@ -30,6 +35,23 @@ package struct Completion: Sendable {
 
     fileprivate mutating func assumeStepsFinished() { settlement = ifStepsFinished.take() ?? settlement }
 
+    fileprivate mutating func markDeferred() { (deferred, settlement) = (settlement, .suspend) }
+
+    /// Whether it ends a job with steps, which may have to wait for its children or run its undos first.
+    fileprivate var canBeDeferred: Bool {
+        guard hasSteps else { return false }
+        switch settlement {
+        case .succeed, .discard, .cancel: return true
+        case .retry, .snooze, .suspend, .markIndeterminate, .handBack, .awaitLimit: return false
+        }
+    }
+
+    fileprivate var output: String? { if case .succeed(let output) = settlement { output } else { nil } }
+
+    fileprivate func error(worker: String) -> String? {
+        settlement.failure?.document(attempt: attempt, worker: workerName ?? worker)
+    }
+
     /// Makes a success count only if the ledger is still on the server that has stored the attempt's jobs: see ``EnqueuedJobs``.
     /// Otherwise the job runs again, or waits for an operator. The same holds for an attempt that has undone a cancelled job.
     ///
@@ -39,7 +61,7 @@ package struct Completion: Sendable {
     }
 
     /// Whether the ledger can write another settlement than this one.
-    package var isConditional: Bool { ifStepsFinished != nil || enqueued != nil }
+    package var isConditional: Bool { ifStepsFinished != nil || enqueued != nil || canBeDeferred }
 
     /// Replaces the settlement if the attempt's jobs were stored on another server.
     fileprivate mutating func assume(server: String) {
@@ -68,6 +90,8 @@ package struct Completion: Sendable {
 package enum CompletionAnswer: Sendable, Equatable {
     /// Written. `waiters` are repeats that also get the result; only a final state has any.
     case settled(finishedAt: PostgresTimestamp?, attempt: Int, waiters: [Waiter])
+    /// The job must wait for its children or run its undos before it ends. The leader ends it later, and publishes its result.
+    case deferred
     /// The token no longer owns the job, so the outcome is ignored.
     case fenced
 }
@@ -109,6 +133,7 @@ package struct Waiter: Sendable, Hashable {
 
 extension FleetStore {
     /// Like ``complete(_:worker:then:)``, for attempts with steps or children. Afterwards each completion has the settlement that was written.
+    /// If the ledger has deferred an ending, the answer is the one for `suspend`, because the worker has the same to do.
     package func complete(
         deciding completions: inout [Completion], worker: String,
         then statements: PostgresQuery<Void> = .skipped(())
@@ -134,6 +159,10 @@ extension FleetStore {
         for index in open { completions[index].assumeStepsFinished() }
         let second = try await write(open)
         for (index, answer) in zip(open, second) { answers[index] = answer }
+        for index in answers.indices where answers[index] == .deferred {
+            completions[index].markDeferred()
+            answers[index] = .settled(finishedAt: nil, attempt: completions[index].attempt, waiters: [])
+        }
         return answers
     }
 
@@ -152,8 +181,9 @@ extension FleetStore {
         precondition(positions.count == completions.count, "the batch contains a job twice")
         let write = Self.succeeding(completions) ?? Self.writing(completions, worker: worker)
         let waits = Self.suspending(completions).before(Self.awaitingLimits(completions))
-        let (completed, parked) = try await lockingJobs(
-            write.and(SQL.waiters(keys: completions.keys)).before(statements).before(waits))
+        let deferring = Self.deferring(completions, worker: worker)
+        let (deferred, completed, parked) = try await lockingJobs(
+            deferring.and(write, SQL.waiters(keys: completions.keys)).before(statements).before(waits))
         let waiters = Self.byJob(parked)
 
         var answers = [CompletionAnswer](repeating: .fenced, count: completions.count)
@@ -166,6 +196,11 @@ extension FleetStore {
             written += 1
         }
         for job in completed { note(job.identity, attempt: job.attempt, finishedAt: job.finishedAt) }
+        for identity in deferred {
+            guard let position = positions[identity] else { continue }
+            answers[position] = .deferred
+            written += 1
+        }
         if written < completions.count {
             let open = zip(completions, answers).filter { $1 == .fenced }.map(\.0)
             let query = SQL.readBack(
@@ -240,6 +275,20 @@ extension FleetStore {
             workers: completions.workers, epochs: completions.epochs)
     }
 
+    /// The statements that offer the endings of jobs with steps to the ledger, if the batch has any. They return the jobs that it has
+    /// taken over. They must precede the completion in its transaction, which then skips those jobs, because they no longer run.
+    private static func deferring(_ completions: [Completion], worker: String) -> PostgresQuery<[JobIdentity]> {
+        let ending = completions.filter(\.canBeDeferred)
+        if ending.isEmpty { return .skipped([]) }
+        let query: PostgresQuery<[JobIdentity]> = SQL.deferEndings(
+            subsystems: ending.subsystems, keys: ending.keys, tokens: ending.tokens, workers: ending.workers,
+            epochs: ending.epochs, states: ending.map { $0.settlement.state.rawValue },
+            errors: ending.map { $0.error(worker: worker) }, outputs: ending.map { $0.output })
+        if ending.count == completions.count { return query }
+        return query.after(
+            SQL.lockClaims(subsystems: completions.subsystems, keys: completions.keys, tokens: completions.tokens))
+    }
+
     /// The statement that makes jobs wait in their steps, if any of them does. It must follow the completion, in its transaction.
     private static func suspending(_ completions: [Completion]) -> PostgresQuery<Void> {
         let suspended = completions.filter { $0.settlement == .suspend }
@@ -267,34 +316,35 @@ extension FleetStore {
         return (claim.sql, complete.sql)
     }
 
-    /// The statement that writes any settlement, for a transaction that does more than complete jobs.
-    package static func completing(_ completions: [Completion], worker: String) -> PostgresQuery<Void> {
-        writing(completions, worker: worker).map { _ in }
+    /// The statements that write a settlement, for a transaction that has locked the job and checked its claim. They return the
+    /// completion as it was written.
+    package static func completing(_ completion: Completion, worker: String) -> PostgresQuery<Completion> {
+        deferring([completion], worker: worker).before(writing([completion], worker: worker)).map {
+            (deferred: [JobIdentity]) -> Completion in
+            var written = completion
+            if !deferred.isEmpty { written.markDeferred() }
+            return written
+        }
     }
 
     private static func writing(_ completions: [Completion], worker: String) -> PostgresQuery<[CompletedJob]> {
-        var outputs: [String?] = []
-        var errors: [String?] = []
         var delays: [Duration?] = []
         var spends: [Bool] = []
         for completion in completions {
-            var (output, failure, delay, spent) = (String?.none, JobFailure?.none, Duration?.none, true)
+            var (delay, spent) = (Duration?.none, true)
             switch completion.settlement {
-            case .succeed(let value): output = value
-            case .retry(let error, let pause, let spendsAttempt):
-                (failure, delay, spent) = (error, pause, spendsAttempt)
+            case .succeed, .discard, .markIndeterminate, .cancel: break
+            case .retry(_, let pause, let spendsAttempt): (delay, spent) = (pause, spendsAttempt)
             case .snooze(let pause): (delay, spent) = (pause, false)
-            case .discard(let error), .markIndeterminate(let error), .cancel(let error): failure = error
             case .suspend, .handBack, .awaitLimit: spent = false
             }
-            outputs.append(output)
-            errors.append(failure?.document(attempt: completion.attempt, worker: completion.workerName ?? worker))
             delays.append(delay)
             spends.append(spent)
         }
         return SQL.complete(
             subsystems: completions.subsystems, keys: completions.keys, tokens: completions.tokens,
-            states: completions.map { $0.settlement.state.rawValue }, outputs: outputs, errors: errors, delays: delays,
+            states: completions.map { $0.settlement.state.rawValue }, outputs: completions.map { $0.output },
+            errors: completions.map { $0.error(worker: worker) }, delays: delays,
             spendsAttempt: spends, workers: completions.workers, epochs: completions.epochs,
             needsStartedStep: completions.map { $0.ifStepsFinished != nil })
     }

@@ -66,6 +66,31 @@ select from gaia.job
 where subsystem = @subsystem and key = @key and token = @token and state = 'running' and worker = @worker and epoch = @epoch
   and gaia.epoch_lives(worker, epoch);
 
+-- name: lockClaims :count
+-- Locks a whole batch before `SQL.deferEndings` changes a part of it. Otherwise that part would be locked out of the usual order.
+select
+from (
+    select * from unnest(@subsystems::text[], @keys::text[], @tokens::int8[]) as given (subsystem, key, token) order by subsystem, key
+) given, lateral (
+    select from gaia.job where subsystem = given.subsystem and key = given.key and token = given.token for no key update
+) locked;
+
+-- name: deferEndings :many
+-- returns: JobIdentity
+-- null: @errors[], @outputs[]
+-- Offers the final outcomes of jobs with steps to the ledger, before `SQL.complete` or `SQL.succeed` in the same transaction. Returns the
+-- jobs that must first wait for their children or run their undos. If the answer is lost, a repeat returns them again.
+select subsystem, key
+from (
+    select * from unnest(
+        @subsystems::text[], @keys::text[], @tokens::int8[], @workers::int8[], @epochs::int4[], @states::text[], @errors::text[],
+        @outputs::text[]
+    ) as given (subsystem, key, token, worker, epoch, state, error, output)
+    order by subsystem, key
+    offset 0
+) ending
+where gaia.defer_ending(subsystem, key, token, worker, epoch, state, error, output);
+
 -- name: progress :count
 -- Stores the progress of running jobs, each only if the token still owns the job.
 update gaia.job set progress = report.document::jsonb || jsonb_build_object('at', gaia.time_text(now()))

@@ -18,18 +18,18 @@ package final class LedgerSteps: StepLedger {
         (self.store, self.claim, self.enqueued, self.grace) = (store, claim, enqueued, grace)
     }
 
-    package func finishedSteps() async throws -> [[UInt8]: (kind: StepKind, answer: StepAnswer)] {
-        try await retrying("the steps could not be read") { try await store.finishedSteps(of: claim.identity) }
+    package func recordedSteps() async throws -> [[UInt8]: RecordedStep] {
+        try await retrying("the steps could not be read") { try await store.recordedSteps(of: claim.identity) }
     }
 
-    package func write(_ write: StepWrite, step name: String) async throws -> StepAnswer {
+    package func write(_ write: StepWrite, step name: String, options: StepOptions) async throws -> StepAnswer {
         func send(after previous: Task<StepAnswer, any Error>?) -> Task<StepAnswer, any Error> {
             Task {
                 _ = await previous?.result
                 try Task.checkCancellation()
                 return try await enqueued.relyingOnJobs { server in
                     try await retrying("the step '\(name)' could not be recorded") {
-                        try await store.write(write, step: name, of: claim, on: write.endsBody ? server : nil)
+                        try await store.write(write, step: name, options: options, of: claim, on: write.endsBody ? server : nil)
                     }
                 }
             }

@@ -65,9 +65,7 @@ extension WorkerCore {
             mayHaveOpenStep: steps != nil,
             using: &random
         ) { isFinished in
-            steps?.end(
-                outcome, after: entry.interruption, timeout: definition.timeout, isFinished: isFinished,
-                undoReason: run.ownership.undoReason)
+            steps?.end(outcome, after: entry.interruption, timeout: definition.timeout, isFinished: isFinished)
                 ?? outcome.after(entry.interruption, timeout: definition.timeout)
         }
         settledRuns.add(SettledRun(run: run, ended: now, completion: completion))

@@ -228,7 +228,8 @@ package struct WorkerCore: Sendable {
             publication.bestEffort = events
             publishing.add([publication])
         case .cancelled(let identity, let reason):
-            if let run = running.entries[identity]?.run { interrupt([run]) { _ in .cancelled(reason) } }
+            // The request may have been read during an earlier attempt. It must not interrupt the undos that it has caused.
+            if let run = running.entries[identity]?.run, run.ownership.undoReason == nil { interrupt([run]) { _ in .cancelled(reason) } }
         case .disowned(let runs): interrupt(runs)
         case .paused(let pauses): pause(pauses)
         case .backlogs(let states): follow(states)

@@ -7,34 +7,45 @@ import PostgresClient
 
 /// The member `action` of `/v1/workers/ID/step`.
 private enum StepAction: String, CaseIterable {
-    case record, start, forget, fail, sleep, signal, call
+    case record, start, forget, fail, sleep, signal, call, declare, skip, stop, resume, first
 
     static let bodies = Dictionary(uniqueKeysWithValues: allCases.map { ($0, $0.body) })
 
+    /// The index of a branch.
+    static let branches = 0...Int(Int32.max)
+    /// How many steps a group can name.
+    var stepCounts: ClosedRange<Int> { (self == .first ? 1 : 0)...StepLimit.steps }
+
     private var body: JSONSchema {
-        let step = JSONSchema.fenced.adding(required: ["name": .stepName, "action": .choice([rawValue])])
+        let within = JSONSchema.stepOrUndoName.described("The step in whose body this step runs.")
+        let step = JSONSchema.fenced.adding(required: ["name": .stepOrUndoName, "action": .choice([rawValue])])
         return switch self {
         case .record:
             step.described("Records the result of a step.").adding(optional: [
                 "output": .any("Any JSON, at most `limits.output_bytes`."),
                 "took_ms": .integer("How long the step took.", in: 0...Int(JobDocument.delayMax.milliseconds)),
-                "enqueued_on": .enqueuedOn,
+                "enqueued_on": .enqueuedOn, "undo": .undo, "within": within,
             ]).acceptingNull
         case .start:
-            step.described("Records the intent of a step that must not be repeated.").adding(optional: [
-                "use": .useNumber
+            step.described("Records the intent of a step that must not be repeated, or has an undo.").adding(optional: [
+                "use": .useNumber, "undo": .undo, "within": within,
+                "repeatable": .boolean("True: the step runs again after an interruption. The default is false."),
             ]).acceptingNull
         case .forget:
             step.described("Withdraws that intent: the step has had no effect.").adding(optional: ["use": .useNumber])
                 .acceptingNull
         case .fail:
-            step.described("Records the error of a step. Send it before the handler goes on to another step.").adding(
+            step.described("Reports that the body of a step has failed. The answer says whether it runs again.").adding(
                 required: ["message": .string()],
                 optional: [
                     "kind": .choice(["transient", "permanent", "unsafe"], "The default is `transient`."),
                     "code": .string("It is cut to 200 characters."),
-                    "class": .string("The type of the error in your language.", length: 1...500),
-                    "enqueued_on": .enqueuedOn,
+                    "attempts": .integer(
+                        "How often the body can fail. The default is the job's `max_attempts`.",
+                        in: 1...RetryPolicy.attemptsCeiling),
+                    "backoff": .string("Such as `exponential 1s 10m`. The default is the job's."),
+                    "had_no_effect": .boolean("True: the body has certainly changed nothing. The default is false."),
+                    "within": within, "enqueued_on": .enqueuedOn,
                 ]
             ).acceptingNull
         case .sleep:
@@ -51,6 +62,19 @@ private enum StepAction: String, CaseIterable {
                 "job": .object(
                     "As for `POST /v1/jobs`, without `delay_ms`, `cron` and `after`. `key` is optional.",
                     required: ["type": .any(), "payload": .any()])
+            ]).adding(optional: ["undo": .undo]).acceptingNull
+        case .declare:
+            step.described("Says that a recorded step or call has an undo now.").adding(required: ["undo": .undo])
+        case .skip: step.described("Says that the handler no longer has this step, so that a replay need not reach it.")
+        case .stop:
+            step.described("Stops a group of the kind `all`, because one of its branches has failed.").adding(required: [
+                "branch": .integer("The index of that branch, from 0.", in: Self.branches),
+                "steps": .array(of: .stepName, "The steps and waits at which the other branches have stopped.", count: stepCounts),
+            ])
+        case .resume: step.described("Reopens a stopped group, because the branch that had failed has returned now.")
+        case .first:
+            step.described("Asks which wait was over first, and withdraws the others.").adding(required: [
+                "steps": .array(of: .stepName, "The wait of each branch, in the order of the branches.", count: stepCounts)
             ])
         }
     }
@@ -58,7 +82,7 @@ private enum StepAction: String, CaseIterable {
 
 extension RouteDescription {
     static let writeStep = ofWorker(
-        "writeStep", .handlers, "Record a step, sleep, wait for a signal or call a job.",
+        "writeStep", .handlers, "Record a step or its failure, sleep, wait for a signal, call a job, or decide a group of branches.",
         body: .anyOf(StepAction.allCases.compactMap { StepAction.bodies[$0] }).named("StepRequest"),
         returns: .stepResult,
         statuses: [
@@ -85,18 +109,19 @@ extension ContextAPI {
         func time(_ member: String) throws -> Duration? {
             try body.integer(member, 0...Int(JobDocument.delayMax.milliseconds)).map { .milliseconds($0) }
         }
+        let options = try body.stepOptions()
         let write: StepWrite
         switch action {
         case .record: write = .record(output: body.json("output")?.text ?? "null", took: try time("took_ms") ?? .zero)
         case .start: write = .start(use: try body.use())
         case .forget: write = .forget(use: try body.use())
         case .fail:
-            let (failure, typeName) = try (body.failure(), body.string("class"))
-            if case .throttled = failure.kind { throw Self.invalid("a throttled step has not failed; record nothing") }
-            if let typeName, let flaw = PullLimit.flaw(inName: typeName, lengthMax: 500) {
-                throw InvalidJobDocument("'class' \(flaw)")
+            let failure = try body.failure()
+            if case .throttled = failure.kind { throw Self.invalid("the step '\(name)' is throttled, and has not failed; 'forget' it if it has begun, and fail the job as throttled") }
+            if failure.kind == .unsafe, options.hadNoEffect {
+                throw InvalidJobDocument("the kind 'unsafe' says that the effect is unknown; remove 'had_no_effect'")
             }
-            write = .fail(error: try PayloadCoding.encode(CaughtError(failure, typeName: typeName)))
+            write = .fail(failure)
         case .sleep: write = .sleep(try body.required("for_ms", time))
         case .signal:
             let signal = try body.string("signal") ?? name
@@ -104,21 +129,30 @@ extension ContextAPI {
             write = .signal(signal, within: try time("within_ms"))
         case .call:
             let job = try body.required("job", body.json)
-            return Self.response(try await self.call(job, step: name, of: claim, caller, call.caller))
+            return Self.response(try await self.call(job, step: name, options, of: claim, caller, call.caller))
+        case .declare:
+            if options.undo == nil { throw InvalidJobDocument("'undo' is missing") }
+            write = .declare
+        case .skip: write = .skip
+        case .stop:
+            let branch = try body.required("branch") { try body.integer($0, StepAction.branches) }
+            write = .stop(branch: branch, steps: try body.stepNames(action.stepCounts))
+        case .resume: write = .resume
+        case .first: write = .first(steps: try body.stepNames(action.stepCounts))
         }
         if action != .forget { try web.unfinished.requireRoom(for: call.caller, toCancel: true) }
-        let answer = try await send(write, step: name, of: claim, caller, on: body.enqueuedOn())
+        let answer = try await send(write, step: name, options, of: claim, caller, on: body.enqueuedOn())
         web.unfinished.add(written: answer.step.utf8.count, to: claim.identity, for: call.caller)
         return Self.response(answer)
     }
 
     /// - Returns: the state of the step, and the step as JSON.
     private func send(
-        _ write: StepWrite, step name: String, of claim: ClaimID, _ caller: PullCaller, on server: String? = nil
+        _ write: StepWrite, step name: String, _ options: StepOptions, of claim: ClaimID, _ caller: PullCaller, on server: String? = nil
     ) async throws
         -> (state: String, step: String)
     {
-        let written = try await steps.send(write, step: name, of: claim, sender: caller.texts, on: server)
+        let written = try await steps.send(write, step: name, options: options, of: claim, sender: caller.texts, on: server)
         switch written.answer {
         case "stale":
             try await retryingOnce { try await web.store.check(caller) }
@@ -134,7 +168,7 @@ extension ContextAPI {
     }
 
     /// Checks the child like one that is enqueued, and then calls it.
-    private func call(_ job: RawJSON, step name: String, of claim: ClaimID, _ worker: PullCaller, _ caller: Caller)
+    private func call(_ job: RawJSON, step name: String, _ options: StepOptions, of claim: ClaimID, _ worker: PullCaller, _ caller: Caller)
         async throws -> (state: String, step: String)
     {
         func refused(_ reason: String) -> Problem { Self.invalid("the step '\(name)' cannot call its job: \(reason)") }
@@ -159,7 +193,7 @@ extension ContextAPI {
         }
         let line = document.line(hasKey: hasKey, hasPriority: job["priority"] != nil, hasSender: true)
         do {
-            let answer = try await send(.call(document: line), step: name, of: claim, worker)
+            let answer = try await send(.call(document: line), step: name, options, of: claim, worker)
             web.unfinished.add(written: answer.step.utf8.count, to: claim.identity, for: caller)
             if let child = RawJSON(unchecked: answer.step)["job"]?.string.flatMap({ JobIdentity($0) }) {
                 // An earlier request can have called another job in this step.
@@ -183,9 +217,45 @@ extension ContextAPI {
     }
 
     private static func response(_ answer: (state: String, step: String)) -> Response {
-        guard answer.state == "waiting" else { return .json(.ok, Array(answer.step.utf8)) }
-        let next = #","next":"end this attempt with 'suspend'; the job is claimed again when the wait is over"}"#
+        guard answer.state == "waiting" || answer.state == "retrying" else { return .json(.ok, Array(answer.step.utf8)) }
+        let time = answer.state == "waiting" ? "when the wait is over" : "after the step's backoff"
+        let next = #","next":"end this attempt with 'suspend'; the job is claimed again \#(time)"}"#
         return .json(.ok, Array(answer.step.utf8.dropLast()) + Array(next.utf8))
+    }
+}
+
+extension DocumentFields {
+    /// The schema of each action says which of these members it can have.
+    fileprivate func stepOptions() throws -> StepOptions {
+        var options = StepOptions()
+        if let text = try string("undo") {
+            options.undo = StepUndo(rawValue: text)
+            if options.undo == nil { throw InvalidJobDocument("'undo' must be on-cancel or on-failure") }
+        }
+        if let text = try string("backoff") {
+            do { options.backoff = try Backoff(parsing: text) } catch { throw InvalidJobDocument(error.description) }
+        }
+        options.isRepeatable = try flag("repeatable") ?? false
+        options.hadNoEffect = try flag("had_no_effect") ?? false
+        options.attemptsMax = try integer("attempts", 1...RetryPolicy.attemptsCeiling)
+        options.within = try string("within")
+        if let within = options.within, let flaw = StepLimit.flaw(inName: within) {
+            throw InvalidJobDocument("'within': \(flaw)")
+        }
+        return options
+    }
+
+    /// The member `steps`.
+    fileprivate func stepNames(_ counts: ClosedRange<Int>) throws -> [String] {
+        let elements = json("steps")?.elements
+        let names: [String] = elements?.compactMap { $0.string } ?? []
+        guard names.count == elements?.count, counts.contains(names.count) else {
+            throw InvalidJobDocument("'steps' must be a list of \(counts.lowerBound) to \(counts.upperBound) names of steps")
+        }
+        for name in names {
+            if let flaw = StepLimit.flaw(inName: name) { throw InvalidJobDocument("'steps': \(flaw)") }
+        }
+        return names
     }
 }
 
@@ -198,7 +268,7 @@ extension PullCaller {
         let senders = writes.senders
         return SQL.pullSteps(
             subsystems: writes.subsystems, keys: writes.keys, tokens: writes.tokens, verbs: writes.verbs,
-            names: writes.names, values: writes.values, times: writes.times, principals: senders.map { $0[0] },
+            names: writes.names, values: writes.values, times: writes.times, options: writes.options, principals: senders.map { $0[0] },
             scopes: senders.map { $0[1] }, workers: senders.map { $0[2] }, epochs: senders.map { $0[3] },
             isShared: writes.isShared)
     }

@@ -25,26 +25,28 @@ select coalesce(nullif(current_setting('gaia.refused_claim', true), ''), '{}')::
 -- A worker that registers again passes no request, and gets all its jobs. But one token must not start a job twice, or an at-most-once
 -- step. So claims are left out that may have ended in a lost commit, or have begun such a step. To bound the answer, we also leave out
 -- claims with more than 4 MB of steps. A renewal lists all those claims, and the worker releases them.
--- A step is left out if it has called a job that the worker cannot read. If the worker makes that call again, the error names the grant.
 -- @readable: what each worker can read, separated by spaces. @blank_members: what a job gets in place of the members of a plugin.
 select coalesce((
     select array_agg(gaia.with_members(json_build_object(
-        'id', subsystem || '/' || key, 'token', token, 'type', type, 'key', key, 'payload', payload::json, 'idempotency_key', job_key,
+        'id', id, 'token', token, 'type', type, 'key', key, 'payload', payload::json,
+        'idempotency_key', id || gaia.revision_suffix(revisions, ''),
         'step_keys', coalesce(case when revisions is not null then (
-            select json_object_agg(name, job_key || '/' || name || gaia.revision_suffix(revisions, name))
+            select json_object_agg(name, id || '/' || name || gaia.revision_suffix(revisions, name))
             from jsonb_object_keys(revisions) name where name <> '') end, '{}'),
         'attempt', attempt, 'max_attempts', attempts_max, 'claim_limit_ms', coalesce(claim_limits -> subsystem, '600000'),
         'deadline_ms', gaia.to_ms(deadline_at - claimed_at), 'subject', subject, 'group', group_name,
         'traceparent', traceparent, 'progress', progress - 'at', 'run', run,
         'steps', coalesce(case when steps > 0 then (
-            select json_object_agg(step.name, gaia.step_document(step, (select whole from gaia.job_by_key(step.subsystem, step.key) whole)) order by step.number) from gaia.step
-            where step.key = claim.key and step.subsystem = claim.subsystem and step.finished_at is not null
-              and (child_key is null or gaia.unreadable_type(readable, child_subsystem, child_key, step.finished_at) is null)) end, '{}')
-    ), coalesce(case when subsystem = any (built_in) then gaia.plugin_members(subsystem, key, 'claim', readable) end, @blank_members::json))
+            select json_object_agg(step.name, gaia.claimed_step(step, job, readable) order by step.number)
+            from gaia.job_by_key(claim.subsystem, claim.key) job, gaia.steps_of(claim.subsystem, claim.key) step) end, '{}')
+    ), case when is_undoing then gaia.with_undo_reason(members, subsystem, key) else members end)
     order by taken_at, priority desc, turn)
     from gaia.pull_claim claim, lateral (
-        select subsystem || '/' || key || gaia.revision_suffix(revisions, '') as job_key,
-            string_to_array(readable_words, ' ') || subsystem as readable) derived
+        select subsystem || '/' || key as id, string_to_array(readable_words, ' ') || subsystem as readable
+    ) derived, lateral (
+        select coalesce(
+            case when subsystem = any (built_in) then gaia.plugin_members(subsystem, key, 'claim', readable) end, @blank_members::json)
+    ) plugin (members)
     where worker = given.worker and epoch = given.epoch
       and case when given.request is null then steps_started = 0 and step_bytes <= 4 << 20 and not gaia.may_have_ended(token)
           else request = given.request end), '{}')
@@ -108,6 +110,7 @@ order by number;
 -- name: pullAttempts :many
 -- null: ended_as, taken_at, type, attempt, attempts_max, backoff, repeatable, reply_to, correlation_id, subject, traceparent
 -- null: age_ms, ran_ms, cancel_reason, started_step, is_waiting, wait_us, undo_reason
+-- null: retrying_step, retrying_error, retrying_failures, retrying_backoff, held_name
 -- One row for each claim. If the claim owns its job, the row has what is needed to decide about a retry and to publish the outcome.
 -- Otherwise `ended_as` has the state that an earlier request with this verb gave the job, if there was such a request.
 select coalesce(state = 'running', false) as is_owned,
@@ -118,26 +121,30 @@ select coalesce(state = 'running', false) as is_owned,
     ) end as ended_as,
     (select taken_at from gaia.backlog_by_key(given.subsystem, given.key) where worker = job.worker and epoch = job.epoch) as taken_at,
     type, attempt, attempts_max,
-    coalesce(job.backoff, case when verb <> 'complete' then (
+    coalesce(job.backoff, case when verb <> 'complete' or steps > 0 then (
         select declared.backoff from gaia.job_type declared where declared.name = job.type) end) as backoff,
     repeatable, reply_to, correlation_id, subject, traceparent,
     gaia.to_ms(now() - aged_from) as age_ms, gaia.to_ms(now() - claimed_at) as ran_ms,
     case when verb = 'release' and not repeatable then gaia.may_have_ended(given.token) else false end as may_have_run,
     case when (verb <> 'complete' or steps > 0) and not is_undoing then (
         select reason from gaia.cancellation where subsystem = given.subsystem and key = given.key) end as cancel_reason,
-    case when steps_started > 0 then (
-        select min(name) from gaia.step where key = given.key and subsystem = given.subsystem and state = 'started') end as started_step,
+    coalesce(steps > 0, false) as has_steps, coalesce(steps > 0 and deadline_at <= now() and not is_undoing, false) as is_overdue,
+    (left_open).started_step, coalesce((left_open).has_started_failed, false) as has_started_failed,
+    (left_open).retrying_step, (left_open).retrying_error, (left_open).retrying_failures, (left_open).retrying_backoff, (left_open).held_name,
     coalesce(
-        case when steps > 0 then (
-            select bool_or(not is_told) from gaia.step
-            where key = given.key and subsystem = given.subsystem and awaited_by = given.token) end,
+        (left_open).is_waiting,
         case when verb = 'suspend' and repeatable then case when gaia.may_have_ended(given.token) then false end end) as is_waiting,
     gaia.first_wait(created_at, queued_at, started_at, claimed_at) as wait_us,
     case when is_undoing then (
         select gaia.undo_reason(undone) from gaia.job undone where subsystem = given.subsystem and key = given.key) end as undo_reason
 from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @workers::int8[], @epochs::int4[], @verbs::text[])
     with ordinality as given (subsystem, key, token, worker, epoch, verb, number)
-left join gaia.job_by_key(given.subsystem, given.key) job on (job.token, job.worker, job.epoch) = (given.token, given.worker, given.epoch)
+left join lateral (
+    select stored.*, case when steps > 0 and state = 'running' then gaia.open_steps(stored) end as left_open
+    from gaia.job_by_key(given.subsystem, given.key) stored
+    where (stored.token, stored.worker, stored.epoch) = (given.token, given.worker, given.epoch)
+    offset 0
+) job on true
 order by number;
 
 -- name: pullLock :count
@@ -197,7 +204,7 @@ select gaia.settle_pulled(@subsystems, @keys, @taken_ats, @are_published, @are_r
 -- with every call, so the claim does not expire before the job's deadline.
 select subsystem, key, token, worker, claim.epoch,
     case when coalesce(deadline_at > now(), true) and (subsystem, key) in (select subsystem, key from gaia.waiting_claims())
-        then now()::text else gaia.last_report(progress, steps, steps_started) end as last_report,
+        then now()::text else gaia.last_report(progress, steps, steps_started, aged_from) end as last_report,
     coalesce((select claim_limit_ms from gaia.pull_subsystem where name = claim.subsystem), 600000) as limit_ms,
     gaia.to_ms(deadline_at - claimed_at) as deadline_ms
 from gaia.live_pull_worker live, gaia.pull_claims_of(live.id, live.epoch) claim
@@ -216,7 +223,7 @@ select set_config('lock_timeout', '1s', true);
 -- The worker's name, if the leader can end an attempt: it still leads, and no progress was reported since it looked.
 select worker.name
 from gaia.job join gaia.worker on worker.id = job.worker and worker.epoch = job.epoch and worker.state <> 'gone'
-where subsystem = @subsystem and key = @key and gaia.last_report(progress, steps, steps_started) = @last_report::text
+where subsystem = @subsystem and key = @key and gaia.last_report(progress, steps, steps_started, aged_from) = @last_report::text
   and (@is_past_deadline::bool or (subsystem, key) not in (select subsystem, key from gaia.waiting_claims()))
   and exists (select from gaia.leader where term = @term);
 

@@ -44,14 +44,14 @@ select gaia.release_holds(array(select hold from gaia.pull_hold hold where not g
 
 -- name: pullSteps :many
 -- returns: WrittenStep
--- null: result, @values[], @times_ms[]
+-- null: result, @values[], @times_ms[], @options[]
 -- `SQL.writeSteps` for pull workers. Each element of @scopes has one scope per line.
 select answer, result
 from unnest(
         @subsystems::text[], @keys::text[], @tokens::int8[], @verbs::text[], @names::text[], @values::text[], @times_ms::int8[],
-        @principals::text[], @scopes::text[], @workers::text[], @epochs::text[])
-    with ordinality as given (subsystem, key, token, verb, name, value, time_ms, principal, scopes, worker, epoch, number),
+        @options::text[], @principals::text[], @scopes::text[], @workers::text[], @epochs::text[])
+    with ordinality as given (subsystem, key, token, verb, name, value, time_ms, options, principal, scopes, worker, epoch, number),
     gaia.write_pulled_step(
         principal, string_to_array(scopes, chr(10)), worker::int8, epoch::int4, subsystem, key, token, verb, name, value, time_ms,
-        @is_shared::bool)
+        @is_shared::bool, options)
 order by number;

@@ -1,15 +1,60 @@
 -- The steps of pull workers. The engine's steps.functions.sql has the rules. This file adds the check of the worker, and the JSON.
 
 -- A text that changes with each progress report, and whenever a step begins or is recorded. The leader extends a claim when this text
--- changes, so a step extends its claim without a further write.
-create or replace function gaia.last_report(progress jsonb, steps integer, steps_started integer) returns text
-language sql immutable as $$ select steps::text || ' ' || steps_started::text || ' ' || coalesce(progress ->> 'at', '') $$;
+-- changes, so a step extends its claim without a further write. A step that runs again after a retry changes only `aged_from`.
+create or replace function gaia.last_report(progress jsonb, steps integer, steps_started integer, aged_from timestamptz) returns text
+language sql stable as $$ select concat_ws(' ', steps, steps_started, gaia.microseconds(aged_from), progress ->> 'at') $$;
+
+-- A step in a claim. If it has called a job that the worker cannot read, we hide the result, and show the call as 'waiting'. The worker
+-- then makes the call again, and the error names the grant. We cannot leave the step out, because it would look new after a deploy.
+create or replace function gaia.claimed_step(step gaia.step, job gaia.job, readable text[]) returns json
+language plpgsql stable as $$
+begin
+    if step.child_key is not null and step.state in ('succeeded', 'failed')
+        and gaia.unreadable_type(readable, step.child_subsystem, step.child_key, step.finished_at) is not null
+    then
+        return gaia.step_document(step, job)::jsonb - '{output,error}'::text[] || '{"state": "waiting"}';
+    end if;
+    return gaia.step_document(step, job);
+end $$;
+
+-- Adds `undo_reason` to the further members of a claim whose job winds down.
+create or replace function gaia.with_undo_reason(members json, the_subsystem text, the_key text) returns json
+language plpgsql stable as $$
+begin
+    return (
+        select gaia.with_members(json_build_object('undo_reason', gaia.undo_reason(job)), members)
+        from gaia.job_by_key(the_subsystem, the_key) job);
+end $$;
+
+-- What the attempt of a running job has left open. A Swift worker remembers this itself. For a pull worker we read it when the attempt
+-- ends, so that the rules do not depend on its client.
+-- - started_step: a step that must not be repeated, and has no result. `has_started_failed`: its body has failed in this attempt.
+-- - retrying_step: the first step that has failed in this attempt and has attempts left, with its error and its policy.
+-- - is_waiting: null if no step has told the attempt to wait. False if it has learned since that all those waits are over.
+-- - held_name: a lock or a permit that the claim has.
+create or replace function gaia.open_steps(
+    job gaia.job, out started_step text, out has_started_failed boolean, out retrying_step text, out retrying_error text,
+    out retrying_failures integer, out retrying_backoff text, out is_waiting boolean, out held_name text)
+language plpgsql stable as $$
+begin
+    if job.steps_started > 0 then
+        select min(name), bool_or(failed_token = job.token) into started_step, has_started_failed
+        from gaia.steps_of(job.subsystem, job.key) where state = 'started';
+    end if;
+    select name, output, failures, backoff into retrying_step, retrying_error, retrying_failures, retrying_backoff
+    from gaia.retrying_step(job);
+    select case when job.resumed_token = job.token then true else bool_or(not is_told and state <> 'withdrawn') end into is_waiting
+    from gaia.steps_of(job.subsystem, job.key) where awaited_by = job.token;
+    select min(name) into held_name from gaia.pull_hold
+    where (worker, epoch, subsystem, key, token) = (job.worker, job.epoch, job.subsystem, job.key, job.token) and not is_returned;
+end $$;
 
 -- Calls gaia.write_step if the principal can act as the worker that has the claim. That check needs no lock, because a token never passes
 -- to another worker. `result` is the step as JSON, unless `answer` says why nothing was written.
 create or replace function gaia.write_pulled_step(
     the_principal text, scopes text[], the_worker bigint, the_epoch integer, the_subsystem text, the_key text, the_token bigint,
-    verb text, the_name text, value text, time_ms bigint, is_shared boolean, out answer text, out result text)
+    verb text, the_name text, value text, time_ms bigint, is_shared boolean, options text, out answer text, out result text)
 language plpgsql as $$
 declare
     written record;
@@ -22,19 +67,19 @@ begin
         answer := 'stale';
         return;
     end if;
-    written := gaia.write_step(the_subsystem, the_key, the_token, verb, the_name, value, time_ms, is_shared);
+    written := gaia.write_step(the_subsystem, the_key, the_token, verb, the_name, value, time_ms, is_shared, options);
     answer := written.answer;
     if answer in ('stale', 'busy', 'invalid', 'repeated') then
         result := written.result;
         return;
-    elsif verb in ('record', 'start', 'forget') and answer <> 'erased' then
-        stored.kind := 'step';
-        stored.state := answer;
-        stored.output := written.result;
-    else
-        select * into stored from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
     end if;
-    -- 'fail' can name a call or a wait. Nothing has checked that the principal may read a called job, so its result is left out.
-    result := case when verb = 'fail' and stored.kind <> 'step' then json_build_object('state', stored.state, 'kind', stored.kind)
-        else gaia.step_document(stored, (select job from gaia.job_by_key(the_subsystem, the_key) job)) end;
+    select * into stored from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
+    -- A group has no row until a branch is chosen. 'declare' and 'skip' can name a call, and nothing has checked that the principal may
+    -- read its result.
+    if stored.state is distinct from answer or verb in ('declare', 'skip') then
+        result := json_build_object(
+            'state', answer, 'kind', coalesce(stored.kind, case verb when 'resume' then 'all' when 'first' then 'first' else 'step' end));
+    else
+        select gaia.step_document(stored, job) into result from gaia.job_by_key(the_subsystem, the_key) job;
+    end if;
 end $$;

@@ -25,9 +25,17 @@ package struct PulledAttempt: EndingAttempt, Sendable {
     let delivery: BacklogDelivery?
     /// A step that must not be repeated, and has begun without a result.
     let startedStep: String?
+    /// Whether the body of such a step has failed in this attempt.
+    let hasStartedFailed: Bool
+    /// How the attempt must end, because a step has failed in it and has attempts left.
+    let stepRetry: Outcome?
+    /// Whether the job has steps, and its deadline has passed.
+    let isOverdue: Bool
     /// Nil if no step has told this attempt to wait. False if each of these steps has answered since that its wait is over, perhaps
     /// only to a late copy of the request. Also false for `suspend` if the database may have lost the wait.
     let isWaiting: Bool?
+
+    package var hasSteps: Bool { ownership.hasSteps }
 
     /// Nil if the claim does not own its job.
     fileprivate init?(
@@ -44,10 +52,11 @@ package struct PulledAttempt: EndingAttempt, Sendable {
             backoff: row.backoff.flatMap { try? Backoff(parsing: $0) })
         ownership = Ownership(
             token: claim.token, attempt: attempt, attemptsMax: attemptsMax, remaining: nil,
-            age: max(.zero, row.age ?? .zero), wait: row.waitUs.map { .microseconds($0) }, undoReason: row.undoReason)
+            age: max(.zero, row.age ?? .zero), hasSteps: row.hasSteps, wait: row.waitUs.map { .microseconds($0) }, undoReason: row.undoReason)
         (self.worker, duration) = (worker, max(.zero, row.ran ?? .zero))
         (self.isRepeatable, mayHaveRun, cancelReason) = (isRepeatable, row.mayHaveRun, row.cancelReason)
         (startedStep, isWaiting) = (row.startedStep, row.isWaiting)
+        (hasStartedFailed, stepRetry, isOverdue) = (row.hasStartedFailed, row.stepRetry, row.isOverdue)
         delivery = row.delivery(of: claim)
     }
 
@@ -59,9 +68,18 @@ package struct PulledAttempt: EndingAttempt, Sendable {
                 "it was released after a failover or a restore, and may have been completed before; find out, then resolve or retry it"
             (outcome, interruption) = (.failed(JobFailure(.unsafe, code: "worker-lost", message: why)), nil)
         }
-        let reason = if case .failed(let failure) = outcome { failure.message } else { "its attempt has ended" }
+        var failure: JobFailure?
+        if case .failed(let given) = outcome { failure = given }
+        // After the deadline, the job must wind down. It would not if it were discarded for another reason.
+        if isOverdue, interruption == nil, stepRetry != nil || failure?.kind == .permanent { interruption = .deadline }
+        let reason = failure?.message ?? (hasStartedFailed ? "its body has failed" : "its attempt has ended")
         // After a failure or a release, a step beside the wait may have no result. The wait may depend on that step.
         let mustWait = if case .succeeded = outcome { isWaiting == true } else { false }
+        // No handler can turn the error of a step into something else, such as a success.
+        var suspension: Outcome? = stepRetry
+        if suspension == nil, mustWait { suspension = .suspended }
+        // The unfinished step then makes the job indeterminate.
+        if suspension == nil, hasStartedFailed { suspension = .handedBack }
         var random = SystemRandomNumberGenerator()
         let unfinished = startedStep.map { StepError.indeterminate(step: $0, reason: reason) }
         var completion = decide(
@@ -69,7 +87,7 @@ package struct PulledAttempt: EndingAttempt, Sendable {
             mayHaveOpenStep: unfinished != nil, using: &random
         ) { areStepsFinished in
             outcome.after(
-                interruption, timeout: .zero, suspension: mustWait ? .suspended : nil,
+                interruption, timeout: .zero, suspension: suspension,
                 unfinished: areStepsFinished ? nil : unfinished, undoReason: ownership.undoReason)
         }
         completion.workerName = worker
@@ -107,7 +125,7 @@ package struct PullReport: Sendable {
 
 /// What the ledger did with a ``PulledOutcome``.
 package enum PullReceipt: Sendable {
-    case written(PulledAttempt, Settlement, finishedAt: PostgresTimestamp?, waiters: [Waiter])
+    case written(PulledAttempt, Completion, finishedAt: PostgresTimestamp?, waiters: [Waiter])
     /// An earlier request wrote it, and gave the job this state. It may not have settled the delivery.
     case repeated(JobState, BacklogDelivery?)
     /// The claim does not own the job. Nothing has changed.
@@ -115,19 +133,19 @@ package enum PullReceipt: Sendable {
 
     /// Has no messages unless this call has written the outcome.
     func publication(slow: Duration) -> Publication {
-        guard case .written(let attempt, let settlement, let finishedAt, let waiters) = self else {
+        guard case .written(let attempt, let completion, let finishedAt, let waiters) = self else {
             return Publication()
         }
         let ownership = attempt.ownership
         return attempt.publication(
-            of: settlement, number: ownership.attempt, took: ownership.age, finishedAt: finishedAt?.iso8601,
+            of: completion.settlement, number: ownership.attempt, took: ownership.age, finishedAt: finishedAt?.iso8601,
             attemptsUsed: ownership.attempt, waiters, worker: attempt.worker, slow: slow)
     }
 
     /// The job's state after the outcome; nil if the claim is stale.
     package var state: JobState? {
         switch self {
-        case .written(_, let settlement, _, _): settlement.state
+        case .written(_, let completion, _, _): completion.settlement.state
         case .repeated(let state, _): state
         case .stale: nil
         }
@@ -270,19 +288,30 @@ extension FleetStore {
         for (one, (completion, answer)) in zip(owned, zip(completions, answers)) {
             guard case .settled(let finishedAt, _, let waiters) = answer else { continue }
             receipts[one.report]?[one.outcome] = .written(
-                one.attempt, completion.settlement, finishedAt: finishedAt, waiters: waiters)
+                one.attempt, completion, finishedAt: finishedAt, waiters: waiters)
         }
         return receipts
     }
 
     /// - Parameter rows: one for each of its outcomes.
     private static func refusal(of report: PullReport, _ rows: ArraySlice<SQL.PullAttemptsRow>) -> PullRefusal? {
-        guard report.verb == .suspend else { return nil }
-        for (outcome, row) in zip(report.outcomes, rows) where row.isOwned && row.isWaiting == nil {
-            return PullRefusal(
-                .invalid,
-                "\(outcome.claim.identity) has nothing to wait for, so nothing was written; suspend a job only after a step has "
-                    + "answered 'waiting' in this attempt, or else go on with it, or snooze it")
+        guard report.verb == .suspend || report.verb == .complete else { return nil }
+        // If a step has failed, the attempt ends with that error, and not in a wait.
+        for (outcome, row) in zip(report.outcomes, rows)
+        where row.isOwned && row.retryingStep == nil && !row.hasStartedFailed {
+            let (job, isSuspend) = (outcome.claim.identity, report.verb == .suspend)
+            if isSuspend, row.isWaiting == nil {
+                return PullRefusal(
+                    .invalid,
+                    "\(job) has nothing to wait for, so nothing was written; suspend a job only after a step has answered "
+                        + "'waiting' or 'retrying' in this attempt, or else go on with it, or snooze it")
+            }
+            if let name = row.heldName, isSuspend || row.isWaiting == true {
+                return PullRefusal(
+                    .invalid,
+                    "\(job) cannot wait while it has the lock or permit '\(name)', because another job would get that during "
+                        + "the wait; nothing was written: take it inside a step, or use a group of jobs")
+            }
         }
         return nil
     }
@@ -354,8 +383,9 @@ extension FleetStore {
             // The number of attempts ends these retries, however old the job is.
             let completion = attempt.completion(
                 .failed(failure), retryAgeMax: attempt.ownership.age + RetryPolicy.ageDefault)
-            try await transaction.execute(Self.completing([completion], worker: name).before(SQL.pullPatientCommit()))
-            return .written(attempt, completion.settlement, finishedAt: nil, waiters: [])
+            let written = try await transaction.execute(
+                Self.completing(completion, worker: name).before(SQL.pullPatientCommit()))
+            return .written(attempt, written, finishedAt: nil, waiters: [])
         }
         if let delivery = receipt.delivery(isPublished: false, verb: .fail) { try await settle(pulled: [delivery]) }
         return receipt
@@ -368,6 +398,17 @@ extension FleetStore {
 }
 
 extension SQL.PullAttemptsRow {
+    fileprivate var stepRetry: Outcome? {
+        guard let name = retryingStep else { return nil }
+        // As for the job's own backoff, the default applies if it was damaged by hand.
+        let backoff: Backoff? = retryingBackoff.flatMap { try? Backoff(parsing: $0) }
+        // After an erasure the error can lack members.
+        let error = RawJSON(unchecked: retryingError ?? "{}")
+        let (code, message) = (error["code"]?.string ?? "error", error["message"]?.string ?? "")
+        return .stepFailed(
+            JobFailure(.transient, code: code, message: message).from(step: name), failures: retryingFailures ?? 1, backoff: backoff)
+    }
+
     fileprivate func delivery(of claim: ClaimID) -> BacklogDelivery? {
         takenAt.map { BacklogDelivery(claim.identity, takenAt: $0) }
     }

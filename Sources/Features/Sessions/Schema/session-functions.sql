@@ -285,7 +285,8 @@ language plpgsql as $$
 begin
     if tg_op = 'DELETE' or new.erased and new.finished_at is not null then
         delete from gaia.task where key = old.key;
-    elsif new.details_removed or new.revisions -> '' is distinct from old.revisions -> '' then
+    elsif new.details_removed or new.revisions -> '' is distinct from old.revisions -> ''
+        or new.retried_at is distinct from old.retried_at and new.payload is distinct from old.payload then
         delete from gaia.task_question where key = old.key;
     end if;
     return null;
