@@ -187,7 +187,8 @@ extension Worker {
             grace: min(configuration.lease / 20, .seconds(2)))
         let canRunAgain = run.arrival.run.isRepeatable
         // The end of the drain time could interrupt a step that must not be repeated.
-        let steps = AttemptSteps(ledger, hasSteps: run.ownership.hasSteps, undoReason: run.ownership.undoReason) { [weak self] in
+        let steps = AttemptSteps(ledger, hasSteps: run.ownership.hasSteps, undoReason: run.ownership.undoReason) {
+            [weak self] in
             canRunAgain && self?.state.withLock { $0.core?.isDraining } == true
         }
         run.handler.steps.withLock { $0 = steps }

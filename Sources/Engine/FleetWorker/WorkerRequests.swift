@@ -287,7 +287,9 @@ extension Worker {
                 return CompletionResult(run, nil)
             }
             if let finishedAt, finishedAt != moment?.time { moment = (finishedAt, finishedAt.iso8601) }
-            note(reported, run.identity, attempt: settled.attempt, isDeferred: settled.completion.deferred != nil) { metadata(run) }
+            note(reported, run.identity, attempt: settled.attempt, isDeferred: settled.completion.deferred != nil) {
+                metadata(run)
+            }
             var publication = Publication(
                 settled, finishedAt: finishedAt == nil ? nil : moment?.text, attempt: attempt, waiters,
                 worker: configuration.name, slow: configuration.slow)
@@ -302,7 +304,10 @@ extension Worker {
     /// Counts and logs the end of an attempt.
     ///
     /// - Parameter isDeferred: see ``CompletionAnswer/deferred``.
-    func note(_ settlement: Settlement, _ identity: JobIdentity, attempt: Int, isDeferred: Bool, metadata: () -> Logger.Metadata) {
+    func note(
+        _ settlement: Settlement, _ identity: JobIdentity, attempt: Int, isDeferred: Bool,
+        metadata: () -> Logger.Metadata
+    ) {
         let later = isDeferred ? "; the job ends after its children and undos" : ""
         switch settlement {
         case .succeed: counters.count(.succeeded)

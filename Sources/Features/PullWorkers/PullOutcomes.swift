@@ -162,7 +162,8 @@ final class PullOutcomes: Sendable {
                 history.count(completion.settlement, of: attempt.job.type, attempt.ownership, ran: attempt.duration)
                 worker?.count(
                     attempt.reported(completion), of: attempt.job, as: countedType(attempt.job.type), attempt.ownership,
-                    by: report.caller.owner.worker, ran: attempt.duration, settled: .now - report.receivedAt, isDeferred: completion.deferred != nil)
+                    by: report.caller.owner.worker, ran: attempt.duration, settled: .now - report.receivedAt,
+                    isDeferred: completion.deferred != nil)
             }
         }
     }

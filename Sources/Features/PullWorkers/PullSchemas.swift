@@ -201,7 +201,8 @@ extension JSONSchema {
             ]), "kind": .choice(["step", "sleep", "signal", "call", "all", "first"]),
         ],
         optional: [
-            "number": .integer("Its place in the order in which the steps were first written. Undos run from the highest."),
+            "number": .integer(
+                "Its place in the order in which the steps were first written. Undos run from the highest."),
             "undo": .undo, "guarded": .boolean("A replay must reach this step before it begins a new one."),
             "skipped": .boolean("The job goes on without it: it needs no undo, and a replay need not reach it."),
             "within": .string("The step in whose body it has run."),
@@ -221,9 +222,11 @@ extension JSONSchema {
     fileprivate static let claimedJob = JSONSchema.object(
         required: [
             "id": .jobID, "token": .fencingToken, "type": .string(), "key": .string("The key that its producer chose."),
-            "idempotency_key": .string("Pass it to other services. It is `id`, until a retry repeats the job, or corrects it after a refusal."),
+            "idempotency_key": .string(
+                "Pass it to other services. It is `id`, until a retry repeats the job, or corrects it after a refusal."),
             "step_keys": .map(
-                of: .string(), "The idempotency keys of the steps that have got a new one. Any other step has `id/NAME`."),
+                of: .string(),
+                "The idempotency keys of the steps that have got a new one. Any other step has `id/NAME`."),
             "payload": .payload, "attempt": .integer(in: 1...Int.max), "max_attempts": .integer(),
             "claim_limit_ms": .integer("The claim ends after this time without progress."),
             "steps": .map(of: .stepResult, "All steps that earlier attempts have written, by name."),

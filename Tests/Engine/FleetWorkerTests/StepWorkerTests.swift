@@ -115,7 +115,8 @@ struct StepWorkerTests {
         arguments: [false, true])
     func calls(isFair: Bool) async throws {
         let caller = Work.definition(Recorder()) { _, context in
-            let answers: [String] = try await context.all("ships", Array(0..<20)) { (price: Int) async throws -> String in
+            let answers: [String] = try await context.all("ships", Array(0..<20)) {
+                (price: Int) async throws -> String in
                 do {
                     return try await context.call("ship-\(price)", Ship(Order(price: price), 0, Approval(by: "a")))
                 } catch StepError.callFailed(_, .discarded, let code, _) { return code }

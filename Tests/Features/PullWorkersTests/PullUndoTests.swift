@@ -10,7 +10,9 @@ import WebTestKit
 
 extension PullTestWorker {
     /// - Returns: the state of the step, or the code of the error.
-    fileprivate func write(_ action: String, _ name: String, _ job: JSONValue, _ more: String = "") async throws -> String {
+    fileprivate func write(_ action: String, _ name: String, _ job: JSONValue, _ more: String = "") async throws
+        -> String
+    {
         let answer = try await step(action, name, job, more)
         return answer.json["state"]?.string ?? answer.word
     }

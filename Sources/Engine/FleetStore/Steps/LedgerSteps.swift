@@ -29,7 +29,8 @@ package final class LedgerSteps: StepLedger {
                 try Task.checkCancellation()
                 return try await enqueued.relyingOnJobs { server in
                     try await retrying("the step '\(name)' could not be recorded") {
-                        try await store.write(write, step: name, options: options, of: claim, on: write.endsBody ? server : nil)
+                        try await store.write(
+                            write, step: name, options: options, of: claim, on: write.endsBody ? server : nil)
                     }
                 }
             }

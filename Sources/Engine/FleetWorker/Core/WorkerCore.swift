@@ -229,7 +229,9 @@ package struct WorkerCore: Sendable {
             publishing.add([publication])
         case .cancelled(let identity, let reason):
             // The request may have been read during an earlier attempt. It must not interrupt the undos that it has caused.
-            if let run = running.entries[identity]?.run, run.ownership.undoReason == nil { interrupt([run]) { _ in .cancelled(reason) } }
+            if let run = running.entries[identity]?.run, run.ownership.undoReason == nil {
+                interrupt([run]) { _ in .cancelled(reason) }
+            }
         case .disowned(let runs): interrupt(runs)
         case .paused(let pauses): pause(pauses)
         case .backlogs(let states): follow(states)

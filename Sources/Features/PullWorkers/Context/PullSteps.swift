@@ -67,14 +67,17 @@ private enum StepAction: String, CaseIterable {
             step.described("Says that a recorded step or call has an undo now.").adding(required: ["undo": .undo])
         case .skip: step.described("Says that the handler no longer has this step, so that a replay need not reach it.")
         case .stop:
-            step.described("Stops a group of the kind `all`, because one of its branches has failed.").adding(required: [
-                "branch": .integer("The index of that branch, from 0.", in: Self.branches),
-                "steps": .array(of: .stepName, "The steps and waits at which the other branches have stopped.", count: stepCounts),
-            ])
+            step.described("Stops a group of the kind `all`, because one of its branches has failed.").adding(
+                required: [
+                    "branch": .integer("The index of that branch, from 0.", in: Self.branches),
+                    "steps": .array(
+                        of: .stepName, "All steps and waits that the other branches have reached.", count: stepCounts),
+                ])
         case .resume: step.described("Reopens a stopped group, because the branch that had failed has returned now.")
         case .first:
             step.described("Asks which wait was over first, and withdraws the others.").adding(required: [
-                "steps": .array(of: .stepName, "The wait of each branch, in the order of the branches.", count: stepCounts)
+                "steps": .array(
+                    of: .stepName, "The wait of each branch, in the order of the branches.", count: stepCounts)
             ])
         }
     }
@@ -82,7 +85,8 @@ private enum StepAction: String, CaseIterable {
 
 extension RouteDescription {
     static let writeStep = ofWorker(
-        "writeStep", .handlers, "Record a step or its failure, sleep, wait for a signal, call a job, or decide a group of branches.",
+        "writeStep", .handlers,
+        "Record a step or its failure, sleep, wait for a signal, call a job, or decide a group of branches.",
         body: .anyOf(StepAction.allCases.compactMap { StepAction.bodies[$0] }).named("StepRequest"),
         returns: .stepResult,
         statuses: [
@@ -117,7 +121,11 @@ extension ContextAPI {
         case .forget: write = .forget(use: try body.use())
         case .fail:
             let failure = try body.failure()
-            if case .throttled = failure.kind { throw Self.invalid("the step '\(name)' is throttled, and has not failed; 'forget' it if it has begun, and fail the job as throttled") }
+            if case .throttled = failure.kind {
+                throw Self.invalid(
+                    "the step '\(name)' is throttled, and has not failed; 'forget' it if it has begun, and fail the job as throttled"
+                )
+            }
             if failure.kind == .unsafe, options.hadNoEffect {
                 throw InvalidJobDocument("the kind 'unsafe' says that the effect is unknown; remove 'had_no_effect'")
             }
@@ -148,11 +156,13 @@ extension ContextAPI {
 
     /// - Returns: the state of the step, and the step as JSON.
     private func send(
-        _ write: StepWrite, step name: String, _ options: StepOptions, of claim: ClaimID, _ caller: PullCaller, on server: String? = nil
+        _ write: StepWrite, step name: String, _ options: StepOptions, of claim: ClaimID, _ caller: PullCaller,
+        on server: String? = nil
     ) async throws
         -> (state: String, step: String)
     {
-        let written = try await steps.send(write, step: name, options: options, of: claim, sender: caller.texts, on: server)
+        let written = try await steps.send(
+            write, step: name, options: options, of: claim, sender: caller.texts, on: server)
         switch written.answer {
         case "stale":
             try await retryingOnce { try await web.store.check(caller) }
@@ -168,7 +178,10 @@ extension ContextAPI {
     }
 
     /// Checks the child like one that is enqueued, and then calls it.
-    private func call(_ job: RawJSON, step name: String, _ options: StepOptions, of claim: ClaimID, _ worker: PullCaller, _ caller: Caller)
+    private func call(
+        _ job: RawJSON, step name: String, _ options: StepOptions, of claim: ClaimID, _ worker: PullCaller,
+        _ caller: Caller
+    )
         async throws -> (state: String, step: String)
     {
         func refused(_ reason: String) -> Problem { Self.invalid("the step '\(name)' cannot call its job: \(reason)") }
@@ -217,7 +230,9 @@ extension ContextAPI {
     }
 
     private static func response(_ answer: (state: String, step: String)) -> Response {
-        guard answer.state == "waiting" || answer.state == "retrying" else { return .json(.ok, Array(answer.step.utf8)) }
+        guard answer.state == "waiting" || answer.state == "retrying" else {
+            return .json(.ok, Array(answer.step.utf8))
+        }
         let time = answer.state == "waiting" ? "when the wait is over" : "after the step's backoff"
         let next = #","next":"end this attempt with 'suspend'; the job is claimed again \#(time)"}"#
         return .json(.ok, Array(answer.step.utf8.dropLast()) + Array(next.utf8))
@@ -250,7 +265,8 @@ extension DocumentFields {
         let elements = json("steps")?.elements
         let names: [String] = elements?.compactMap { $0.string } ?? []
         guard names.count == elements?.count, counts.contains(names.count) else {
-            throw InvalidJobDocument("'steps' must be a list of \(counts.lowerBound) to \(counts.upperBound) names of steps")
+            throw InvalidJobDocument(
+                "'steps' must be a list of \(counts.lowerBound) to \(counts.upperBound) names of steps")
         }
         for name in names {
             if let flaw = StepLimit.flaw(inName: name) { throw InvalidJobDocument("'steps': \(flaw)") }
@@ -268,7 +284,8 @@ extension PullCaller {
         let senders = writes.senders
         return SQL.pullSteps(
             subsystems: writes.subsystems, keys: writes.keys, tokens: writes.tokens, verbs: writes.verbs,
-            names: writes.names, values: writes.values, times: writes.times, options: writes.options, principals: senders.map { $0[0] },
+            names: writes.names, values: writes.values, times: writes.times, options: writes.options,
+            principals: senders.map { $0[0] },
             scopes: senders.map { $0[1] }, workers: senders.map { $0[2] }, epochs: senders.map { $0[3] },
             isShared: writes.isShared)
     }

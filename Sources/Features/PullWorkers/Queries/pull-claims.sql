@@ -36,9 +36,7 @@ select coalesce((
         'attempt', attempt, 'max_attempts', attempts_max, 'claim_limit_ms', coalesce(claim_limits -> subsystem, '600000'),
         'deadline_ms', gaia.to_ms(deadline_at - claimed_at), 'subject', subject, 'group', group_name,
         'traceparent', traceparent, 'progress', progress - 'at', 'run', run,
-        'steps', coalesce(case when steps > 0 then (
-            select json_object_agg(step.name, gaia.claimed_step(step, job, readable) order by step.number)
-            from gaia.job_by_key(claim.subsystem, claim.key) job, gaia.steps_of(claim.subsystem, claim.key) step) end, '{}')
+        'steps', coalesce(case when steps > 0 then gaia.claimed_steps(subsystem, key, readable) end, '{}')
     ), case when is_undoing then gaia.with_undo_reason(members, subsystem, key) else members end)
     order by taken_at, priority desc, turn)
     from gaia.pull_claim claim, lateral (
@@ -129,22 +127,20 @@ select coalesce(state = 'running', false) as is_owned,
     case when (verb <> 'complete' or steps > 0) and not is_undoing then (
         select reason from gaia.cancellation where subsystem = given.subsystem and key = given.key) end as cancel_reason,
     coalesce(steps > 0, false) as has_steps, coalesce(steps > 0 and deadline_at <= now() and not is_undoing, false) as is_overdue,
-    (left_open).started_step, coalesce((left_open).has_started_failed, false) as has_started_failed,
-    (left_open).retrying_step, (left_open).retrying_error, (left_open).retrying_failures, (left_open).retrying_backoff, (left_open).held_name,
+    started_step, coalesce(has_started_failed, false) as has_started_failed,
+    retrying_step, retrying_error, retrying_failures, retrying_backoff, held_name,
     coalesce(
-        (left_open).is_waiting,
+        is_waiting,
         case when verb = 'suspend' and repeatable then case when gaia.may_have_ended(given.token) then false end end) as is_waiting,
     gaia.first_wait(created_at, queued_at, started_at, claimed_at) as wait_us,
     case when is_undoing then (
         select gaia.undo_reason(undone) from gaia.job undone where subsystem = given.subsystem and key = given.key) end as undo_reason
 from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @workers::int8[], @epochs::int4[], @verbs::text[])
     with ordinality as given (subsystem, key, token, worker, epoch, verb, number)
+left join gaia.job_by_key(given.subsystem, given.key) job on (job.token, job.worker, job.epoch) = (given.token, given.worker, given.epoch)
 left join lateral (
-    select stored.*, case when steps > 0 and state = 'running' then gaia.open_steps(stored) end as left_open
-    from gaia.job_by_key(given.subsystem, given.key) stored
-    where (stored.token, stored.worker, stored.epoch) = (given.token, given.worker, given.epoch)
-    offset 0
-) job on true
+    select * from gaia.open_steps(given.subsystem, given.key) where job.steps > 0 and job.state = 'running' offset 0
+) left_open on true
 order by number;
 
 -- name: pullLock :count

@@ -5,17 +5,33 @@
 create or replace function gaia.last_report(progress jsonb, steps integer, steps_started integer, aged_from timestamptz) returns text
 language sql stable as $$ select concat_ws(' ', steps, steps_started, gaia.microseconds(aged_from), progress ->> 'at') $$;
 
--- A step in a claim. If it has called a job that the worker cannot read, we hide the result, and show the call as 'waiting'. The worker
--- then makes the call again, and the error names the grant. We cannot leave the step out, because it would look new after a deploy.
-create or replace function gaia.claimed_step(step gaia.step, job gaia.job, readable text[]) returns json
+-- A job's row without its large values. PostgreSQL would read and copy those each time that the row is passed to a function.
+create or replace function gaia.job_outline(the_subsystem text, the_key text) returns gaia.job
 language plpgsql stable as $$
+declare
+    job gaia.job;
 begin
-    if step.child_key is not null and step.state in ('succeeded', 'failed')
-        and gaia.unreadable_type(readable, step.child_subsystem, step.child_key, step.finished_at) is not null
-    then
-        return gaia.step_document(step, job)::jsonb - '{output,error}'::text[] || '{"state": "waiting"}';
-    end if;
-    return gaia.step_document(step, job);
+    select * into job from gaia.job_by_key(the_subsystem, the_key);
+    job.payload := null;
+    job.errors := null;
+    return job;
+end $$;
+
+-- The member `steps` of a claim. If a step has called a job that the worker cannot read, we hide the result, and show the call as
+-- 'waiting'. The worker then makes the call again, and the error names the grant. If we left the step out, it would count as new.
+create or replace function gaia.claimed_steps(the_subsystem text, the_key text, readable text[]) returns json
+language plpgsql stable as $$
+declare
+    job constant gaia.job := gaia.job_outline(the_subsystem, the_key);
+begin
+    return (
+        select json_object_agg(step.name, case when is_hidden
+            then (gaia.step_document(step, job)::jsonb - '{output,error}'::text[] || '{"state": "waiting"}')::json
+            else gaia.step_document(step, job) end order by step.number)
+        from gaia.steps_of(the_subsystem, the_key) step, lateral (
+            select case when step.child_key is not null and step.finished_at is not null
+                then gaia.unreadable_type(readable, step.child_subsystem, step.child_key, step.finished_at) is not null end as is_hidden
+        ) checked);
 end $$;
 
 -- Adds `undo_reason` to the further members of a claim whose job winds down.
@@ -34,9 +50,11 @@ end $$;
 -- - is_waiting: null if no step has told the attempt to wait. False if it has learned since that all those waits are over.
 -- - held_name: a lock or a permit that the claim has.
 create or replace function gaia.open_steps(
-    job gaia.job, out started_step text, out has_started_failed boolean, out retrying_step text, out retrying_error text,
-    out retrying_failures integer, out retrying_backoff text, out is_waiting boolean, out held_name text)
+    the_subsystem text, the_key text, out started_step text, out has_started_failed boolean, out retrying_step text,
+    out retrying_error text, out retrying_failures integer, out retrying_backoff text, out is_waiting boolean, out held_name text)
 language plpgsql stable as $$
+declare
+    job constant gaia.job := gaia.job_outline(the_subsystem, the_key);
 begin
     if job.steps_started > 0 then
         select min(name), bool_or(failed_token = job.token) into started_step, has_started_failed
@@ -80,6 +98,6 @@ begin
         result := json_build_object(
             'state', answer, 'kind', coalesce(stored.kind, case verb when 'resume' then 'all' when 'first' then 'first' else 'step' end));
     else
-        select gaia.step_document(stored, job) into result from gaia.job_by_key(the_subsystem, the_key) job;
+        result := gaia.step_document(stored, gaia.job_outline(the_subsystem, the_key));
     end if;
 end $$;

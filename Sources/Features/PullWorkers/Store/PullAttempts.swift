@@ -52,7 +52,8 @@ package struct PulledAttempt: EndingAttempt, Sendable {
             backoff: row.backoff.flatMap { try? Backoff(parsing: $0) })
         ownership = Ownership(
             token: claim.token, attempt: attempt, attemptsMax: attemptsMax, remaining: nil,
-            age: max(.zero, row.age ?? .zero), hasSteps: row.hasSteps, wait: row.waitUs.map { .microseconds($0) }, undoReason: row.undoReason)
+            age: max(.zero, row.age ?? .zero), hasSteps: row.hasSteps, wait: row.waitUs.map { .microseconds($0) },
+            undoReason: row.undoReason)
         (self.worker, duration) = (worker, max(.zero, row.ran ?? .zero))
         (self.isRepeatable, mayHaveRun, cancelReason) = (isRepeatable, row.mayHaveRun, row.cancelReason)
         (startedStep, isWaiting) = (row.startedStep, row.isWaiting)
@@ -406,7 +407,8 @@ extension SQL.PullAttemptsRow {
         let error = RawJSON(unchecked: retryingError ?? "{}")
         let (code, message) = (error["code"]?.string ?? "error", error["message"]?.string ?? "")
         return .stepFailed(
-            JobFailure(.transient, code: code, message: message).from(step: name), failures: retryingFailures ?? 1, backoff: backoff)
+            JobFailure(.transient, code: code, message: message).from(step: name), failures: retryingFailures ?? 1,
+            backoff: backoff)
     }
 
     fileprivate func delivery(of claim: ClaimID) -> BacklogDelivery? {
