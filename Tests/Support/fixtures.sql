@@ -325,6 +325,9 @@ language sql as $$
     values (name, expression, 'UTC', type, '{}', subject, next_at)
 $$;
 
+create or replace function fixture.set_overlap(new_overlap text) returns void
+language sql as $$ update gaia.cron set overlap = new_overlap $$;
+
 create or replace function fixture.set_schedule_subject(new_subject text) returns void
 language sql as $$ update gaia.cron set subject = new_subject $$;
 

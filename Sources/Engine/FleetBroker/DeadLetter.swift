@@ -92,6 +92,19 @@ package struct DeadLetter: Sendable {
             return nil  // The type is invalid, so the subsystem is unknown.
         }
     }
+
+    /// Nil if it has no ``identity``. A run or a subject that is not valid is left out.
+    ///
+    /// - Parameter rejection: why it is dead-lettered now, if it is not in a queue of dead letters yet.
+    package func deadJob(_ rejection: Rejection? = nil) -> DeadJob? {
+        guard let identity else { return nil }
+        let run = delivery.text(ofHeader: JobHeader.run).flatMap { Job.flaw(inRun: $0) == nil ? $0 : nil }
+        let subject = delivery.text(ofHeader: JobHeader.subject).flatMap { Job.flaw(inShortText: $0) == nil ? $0 : nil }
+        let cause: String = rejection?.reason.rawValue ?? reason
+        return DeadJob(
+            identity, type: type, run: run, subject: subject, reason: Job.flaw(inShortText: cause) == nil ? cause : nil,
+            sentAt: delivery.publishedAt)
+    }
 }
 
 extension RejectedMessage {

@@ -166,7 +166,8 @@ struct OrderedService: Sendable {
             verdicts.refusals.append((first.delivery, Rejection(.conflict, text)))
         }
         let dead = verdicts.refusals.filter { $0.rejection.reason != .conflict }
-        try await store.noteDeadLetters(.added, of: dead.compactMap { DeadLetter($0.delivery).identity })
+        try await store.noteDeadLetters(
+            .added, letters: dead.compactMap { DeadLetter($0.delivery).deadJob($0.rejection) })
         consumer.acknowledge(verdicts.stored + answered)
         if !verdicts.refusals.isEmpty {
             await deadLetters.refuse(

@@ -85,7 +85,7 @@ struct UnroutableService: Sendable {
         consumer.acknowledge(open.filter { QueueMarker($0) != nil }.map(\.tag))
         open.removeAll { QueueMarker($0) != nil }
         var moves: [(message: AMQPMessage, notices: [AMQPMessage])] = []
-        var (dead, dropped): ([JobIdentity?], [JobIdentity?]) = ([], [])
+        var (dead, dropped): ([DeadJob?], [JobIdentity?]) = ([], [])
         for var delivery in open {
             var rejection = Rejection(.unroutable, reason(delivery, types))
             if let again = again(delivery, withQueue) {
@@ -103,10 +103,10 @@ struct UnroutableService: Sendable {
                 dropped.append(DeadLetter(delivery).identity)
             } else {
                 moves.append((deadLetter(delivery, rejection), rejection.notices(delivery, worker: configuration.name)))
-                dead.append(DeadLetter(delivery).identity)
+                dead.append(DeadLetter(delivery).deadJob(rejection))
             }
         }
-        try await store.noteDeadLetters(.added, of: dead.compactMap(\.self))
+        try await store.noteDeadLetters(.added, letters: dead.compactMap(\.self))
         try await store.noteDeadLetters(.dropped, of: dropped.compactMap(\.self))
         var (left, moved, notices): ([AMQPDelivery], [AMQPDeliveryTag], [AMQPMessage]) = ([], [], [])
         var refusal: AMQPPublishOutcome?

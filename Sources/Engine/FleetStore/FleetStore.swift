@@ -75,6 +75,12 @@ import PostgresClient
 /// | `gaia.delete_left_over` | `Workflows` | a job that reuses a key must not inherit the jobs that the old job has enqueued |
 /// | `gaia.delete_left_over` | `Calls` | nor those that it has called |
 /// | `gaia.tick_of` | `Workflows` | a job can wait for a tick of a schedule, whose job does not exist yet |
+/// | `gaia.overlapping_jobs` | `Retry` | a retry takes only one tick of a schedule whose ticks must not overlap |
+/// | `gaia.overlapping_job` | `Retry` | an old tick must not run again beside the current one |
+/// | `gaia.hold_schedules` | `Retry` | no tick can start while an old one is being retried |
+/// | `gaia.exclusive_schedule` | `Control` | a bulk retry takes one tick of such a schedule at a time |
+/// | `gaia.overlapping_job` | `Control` | a bulk retry waits while another tick runs, and to resolve a step is refused then |
+/// | `gaia.hold_schedules` | `Control` | no tick can start while they run a job of an old one again |
 ///
 /// A folder can also put a trigger on a table below it, as `Effects` does on gaia.job. The lower folder does not know of it.
 ///

@@ -197,8 +197,12 @@ extension Worker {
         if let ended = try await end(refusal) { return ended }
         var (delivery, rejection) = (refusal.delivery, refusal.rejection)
         let isDropped = try await rejection.screen(&delivery, by: store.screen)
-        if rejection.reason != .conflict, let job = DeadLetter(delivery).identity {
-            try await store.noteDeadLetters(isDropped ? .dropped : .added, of: [job])
+        if rejection.reason != .conflict, let job = DeadLetter(delivery).deadJob(rejection) {
+            if isDropped {
+                try await store.noteDeadLetters(.dropped, of: [job.identity])
+            } else {
+                try await store.noteDeadLetters(.added, letters: [job])
+            }
         }
         counters.count(.rejected)
         let name = delivery.properties.messageID ?? "without message_id"

@@ -57,7 +57,7 @@ package struct DeadLetters: Sendable {
 extension DeadLetters {
     /// Deletes messages that `broker` has read. The dispatcher then cancels the jobs that wait for them.
     package static func drop(_ messages: [DeadLetter], _ broker: AMQPSession, _ store: FleetStore) async throws {
-        try await store.noteDeadLetters(.dropped, of: messages.compactMap(\.identity))
+        try await store.noteDeadLetters(.dropped, letters: messages.compactMap { $0.deadJob() })
         try await remove(messages, broker)
     }
 
@@ -82,6 +82,7 @@ extension DeadLetters {
         var originals = whole.compactMap(\.original)
         // A retry lifts the expiry, as `gaia.run_again` does for a job in the ledger.
         for index in originals.indices { originals[index].properties.headers[JobHeader.expiresAt] = nil }
+        try await store.applyBulkCancels(to: whole.filter { $0.worker == nil }.compactMap { $0.deadJob() })
         let outcomes = await publisher.publish(originals)
         let confirmed = zip(whole, outcomes).filter { $1 == .confirmed }.map(\.0)
         try await store.noteDeadLetters(.retried(since: begin), of: confirmed.compactMap(\.identity))

@@ -20,6 +20,8 @@ package struct RetryAdvice: Sendable {
         case "details-removed": "retention has removed its payload"
         case "outlived": "retention is deleting its run"
         case "run-cancelled": "its run\(name) is cancelled; retry the run"
+        case "overlap": "the ticks of its schedule must not overlap, and another one\(name) has not ended"
+        case "dead-lettered": "its message is a dead letter; retry or drop that message"
         case "upstream": "a job that it needs\(name) was cancelled or dropped"
         case "child": "a job that it has called\(name) cannot run again with it"
         case "step-indeterminate": "a step\(name) has begun and has no result"
@@ -43,6 +45,9 @@ package struct RetryAdvice: Sendable {
         func option(_ what: String) -> String {
             guard let other else { return "--repeat and the name of that \(what)" }
             return "\(shell: "--repeat \(other)")"
+        }
+        if reason == "overlap" {
+            return "Retry it when that tick has ended. If the ticks leave no gap, pause the schedule first."
         }
         let way: String
         switch reason {

@@ -8,7 +8,8 @@ import FleetStore
 /// `gaia bulk`
 struct BulkCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "bulk", abstract: "Retry, cancel, drop or run all jobs that match a filter.",
+        commandName: "bulk",
+        abstract: "Retry, cancel, drop, run or wake all jobs that match a filter, or take a cancel back.",
         discussion: """
             'gaia bulk add' counts the jobs and changes nothing. 'gaia bulk start' lets the dispatcher act on exactly those. \
             Exit status 66 if there is no such action or no job to act on, 65 if its state does not allow the command.
@@ -46,7 +47,10 @@ struct BulkCommand: AsyncParsableCommand {
         if action.state == .failed, action.changed + action.skipped < action.jobs {
             lines.append("To go on past failures: \(shell: "gaia bulk continue \(action.id)")")
         }
-        let title = isEmpty ? "No job to \(action.verb.rawValue)" : "\(action.title): \(action.state.rawValue)"
+        if action.canTakeBack {
+            lines.append("To take it back: \(shell: "gaia bulk add take-back --action \(action.id)")")
+        }
+        let title = isEmpty ? action.emptyTitle : "\(action.title): \(action.state.rawValue)"
         let details = lines.map { PrintableText($0) }.joined(separator: "\n  ")
         return "\(action.id)  \(title)\n  \(details)"
     }
@@ -57,13 +61,16 @@ struct BulkCommand: AsyncParsableCommand {
             commandName: "add", abstract: "Count the jobs for a new action.",
             discussion:
                 "retry takes discarded jobs, and those that were cancelled only because of others. drop takes discarded jobs, "
-                + "cancel takes unfinished ones, and run ends the wait of those that wait for a time. Other matches are left alone."
+                + "cancel takes unfinished ones and dead letters, and run ends the wait of those that wait for a time. "
+                + "wake replays those that wait in a step. Other matches are left alone. take-back needs --action, and no filter."
         )
 
         @OptionGroup var settings: SettingsOptions
-        @Argument(help: "retry, cancel, drop or run.")
+        @Argument(help: "retry, cancel, drop, run, wake or take-back.")
         var verb: String
         @OptionGroup var filter: JobFilterOptions
+        @Option(name: .customLong("action"), help: ArgumentHelp("The cancel to take back.", valueName: "id"))
+        var cancel: String?
         @Flag(help: "Cancel clean-up jobs too.")
         var all = false
         @Flag(help: "Start it at once, without options.")
@@ -72,10 +79,16 @@ struct BulkCommand: AsyncParsableCommand {
 
         func run() async throws {
             let loaded = try settings.load()
-            var action = try await loaded.count(CountBulkAction(verb, filter: filter.fields, all: all))
+            var request = CountBulkAction(verb, filter: filter.fields, all: all)
+            request.action = cancel
+            var action = try await loaded.count(request)
             if yes, action.jobs > 0 { action = try await loaded.perform(StartBulkAction(action.id)) }
             try format.print(action, or: BulkCommand.text(action))
             guard action.jobs == 0 else { return }
+            if action.verb == .takeBack {
+                throw ProcessFailure(
+                    .notFound, "there is no job to take back; you can retry those that are left by name")
+            }
             let other = action.verb == .cancel ? ", or use gaia bulk add drop or retry for discarded jobs" : ""
             let advice = action.leavesDecisions ? "retry each match by name" : "change the filter\(other)"
             throw ProcessFailure(.notFound, "there is no job to \(verb); \(advice)")
@@ -173,7 +186,7 @@ extension FleetConfiguration {
         let action = try await follow(perform(StartBulkAction(counted.id)), while: .running, patience: patience)
         if action.state != .done || action.failedJob != nil { Terminal.error("\(action.progress)") }
         try action.requireSuccess()
-        if !action.leftAlone.isEmpty {
+        if !action.leftAlone.isEmpty, action.verb != .wake {
             Terminal.error("gaia: some jobs were left alone; see: \(shell: "gaia bulk show \(action.id)")")
         }
         if action.isCut { Terminal.error("gaia: more jobs match than one action takes; repeat the command") }

@@ -116,7 +116,8 @@ struct RunCommand: AsyncParsableCommand {
             abstract: "Run the failed and the cancelled jobs of a run again, under their keys.",
             discussion: """
                 It first prints what will run, what it keeps, and what it leaves alone. Exit status 66 if the ledger has no \
-                such run; 65 if there is nothing to retry, a job is still stopping or cleaning up, or you have not confirmed.
+                such run; 65 if there is nothing to retry, a job is still stopping or cleaning up, the run would overlap \
+                another tick of its schedule, or you have not confirmed.
                 """)
 
         @OptionGroup var settings: SettingsOptions

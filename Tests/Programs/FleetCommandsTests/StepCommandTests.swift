@@ -85,6 +85,8 @@ struct StepCommandTests {
             #expect(!shown.contains("not before"))
             try await gaia("job explain open", saying: "send it with: gaia job signal test/open approved")
             try await gaia("job run-now open", status: 65, saying: "gaia job signal")
+            try await gaia("job wake open --type test", status: 64, saying: "either one job, or a filter")
+            try await gaia("job wake open", saying: "its waits stay open")
             if !overHTTP { try await gaia("job tree caller", saying: "Calls", "test/unsure-child") }
             try await gaia("job explain caller", saying: "It waits in 'ship' for test/unsure-child, which is")
         }

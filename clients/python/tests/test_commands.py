@@ -46,12 +46,15 @@ run show r
 run cancel r
 run retry r
 enqueue --type shop.a.v1 --key later --delay 1h
+job wake shop/later | 65 | does not wait in a step
+job wake --key later | 66
 job run-now shop/later
 bulk add drop --key bulk
 bulk start {action} --wait
 bulk show {action}
 bulk continue {action} | 65
 bulk stop {action} | 65
+bulk add take-back --action {action} | 64 | only a cancel
 bulk list
 job lost | 0 | no lost jobs
 results list | 0 | no results wait

@@ -30,17 +30,29 @@ extension FleetStore {
     }
 
     /// Tells the jobs that wait for these jobs what happens to their messages. Call it before you acknowledge the messages.
-    package func noteDeadLetters(_ change: DeadLetterChange, of jobs: [JobIdentity]) async throws {
-        if jobs.isEmpty { return }
+    package func noteDeadLetters(_ change: DeadLetterChange, letters: [DeadJob]) async throws {
+        if letters.isEmpty { return }
+        let jobs = letters.map(\.identity)
         let (subsystems, keys) = (jobs.map(\.subsystem), jobs.map(\.key))
+        func note(isDropped: Bool) async throws {
+            try await pool.execute(
+                SQL.deadLetterNote(
+                    isDropped: isDropped, subsystems: subsystems, keys: keys, types: letters.map(\.type),
+                    runs: letters.map(\.run), subjects: letters.map(\.subject), reasons: letters.map(\.reason)))
+        }
         switch change {
         case .added:
-            try await pool.execute(SQL.deadLetterNote(isDropped: false, subsystems: subsystems, keys: keys))
+            try await note(isDropped: false)
             // A job that the ledger has is published again, but not at once: its next message may fail in the same way.
             try await noteMessages(of: jobs, for: .seconds(600))
-        case .dropped: try await pool.execute(SQL.deadLetterNote(isDropped: true, subsystems: subsystems, keys: keys))
+        case .dropped: try await note(isDropped: true)
         case .retried(let since):
             try await pool.execute(SQL.deadLetterForget(subsystems: subsystems, keys: keys, before: since))
         }
+    }
+
+    /// The same for messages of which the ledger must keep only the key, such as those for an erased person.
+    package func noteDeadLetters(_ change: DeadLetterChange, of jobs: [JobIdentity]) async throws {
+        try await noteDeadLetters(change, letters: jobs.map { DeadJob($0) })
     }
 }

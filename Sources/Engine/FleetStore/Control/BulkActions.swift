@@ -3,7 +3,10 @@ import PostgresClient
 
 /// Acts on the jobs that match a filter. bulk.functions.sql has the rules, and gaia.bulk_action explains the fields.
 package struct BulkAction: Sendable {
-    package enum Verb: String, Codable, Sendable, CaseIterable, PostgresText { case retry, cancel, drop, run }
+    package enum Verb: String, Codable, Sendable, CaseIterable, PostgresText {
+        case retry, cancel, drop, run, wake
+        case takeBack = "take-back"
+    }
     package enum State: String, Codable, Sendable, CaseIterable, PostgresText {
         case counting, ready, running, failed, done, stopped
     }
@@ -46,6 +49,8 @@ package struct UnreadQueue: Sendable {
 
 extension FleetStore {
     private static let countedMax = 1_000
+    /// A retry without a state counts the discarded jobs, and then those that a deploy has stopped. The cursors of that part begin so.
+    private static let stoppedPart = "stopped:"
 
     /// Adds an action, and counts its jobs for about `time`. The leader counts the rest. No job is changed.
     /// Unless its jobs are selected, a cancel first waits until the leader has read the broker's queues. So does a run of delayed jobs.
@@ -67,6 +72,30 @@ extension FleetStore {
         return id
     }
 
+    /// Adds the action that takes back a bulk cancel, and counts its jobs for about `time`. No job is changed.
+    ///
+    /// - Returns: its id.
+    package func addTakeBack(of cancel: String, by actor: String, within time: Duration = .milliseconds(80))
+        async throws -> String
+    {
+        let id = try await pool.execute(
+            SQL.bulkAddTakeBack(actor: actor, unstartedMax: BulkAction.runningMax, cancel: cancel))
+        try await countBulkAction(id, within: time)
+        return id
+    }
+
+    /// Call it before you publish messages again that the broker has dead-lettered by itself. No bulk cancel could count those.
+    package func applyBulkCancels(to letters: [DeadJob]) async throws {
+        if letters.isEmpty { return }
+        let times: [PostgresTimestamp?] = letters.map { letter in
+            letter.sentAt.map { PostgresTimestamp(milliseconds: $0) }
+        }
+        _ = try await pool.execute(
+            SQL.bulkCancelUnknownLetters(
+                subsystems: letters.map(\.identity.subsystem), keys: letters.map(\.identity.key),
+                types: letters.map(\.type), runs: letters.map(\.run), subjects: letters.map(\.subject), sentAts: times))
+    }
+
     package func countBulkAction(_ id: String, within time: Duration) async throws {
         let end = ContinuousClock.now + time
         while ContinuousClock.now < end, let action = try await bulkAction(id), action.state == .counting,
@@ -86,24 +115,45 @@ extension FleetStore {
     }
 
     private func countFurther(_ action: BulkAction) async throws {
-        guard var filter = action.filter else { return }
+        guard let (jobs, next) = try await nextPage(of: action) else { return }
+        try await pool.execute(
+            SQL.bulkCount(
+                id: action.id, cursor: action.searchCursor, nextCursor: next, subsystems: jobs.map(\.subsystem),
+                keys: jobs.map(\.key)))
+    }
+
+    /// - Returns: the next jobs to count, and the cursor after them. Nil if the action's filter was erased.
+    private func nextPage(of action: BulkAction) async throws -> ([JobIdentity], String?)? {
+        var cursor = action.searchCursor
+        if action.verb == .takeBack {
+            let rows = try await pool.execute(SQL.bulkCancelled(id: action.id, after: cursor, atMost: Self.countedMax))
+            let jobs = rows.map { JobIdentity(subsystem: $0.subsystem, key: $0.key) }
+            return (jobs, jobs.count < Self.countedMax ? nil : jobs.last?.description)
+        }
+        guard var filter = action.filter else { return nil }
         filter.until = min(filter.until ?? .max, action.cutoff.microsecondsSinceUnixEpoch)
+        var (part, nextPart): (String, String?) = ("", nil)
         // Among all jobs of a type, it would take long to count those that are left alone.
         if filter.jobs == nil,
             [filter.key, filter.subject, filter.run, filter.state, filter.cause].allSatisfy(\.isEmpty)
         {
-            filter.state = action.verb == .cancel || action.verb == .run ? "open" : JobState.discarded.rawValue
+            if cursor.hasPrefix(Self.stoppedPart) {
+                (part, cursor) = (Self.stoppedPart, String(cursor.dropFirst(Self.stoppedPart.count)))
+                filter.state = JobState.indeterminate.rawValue
+                if filter.error.isEmpty { filter.error = "step.skipped" }
+            } else if action.verb == .retry || action.verb == .drop {
+                filter.state = JobState.discarded.rawValue
+                if action.verb == .retry { nextPart = Self.stoppedPart }
+            } else {
+                filter.state = "open"
+            }
         }
         // If there are too many, the action gets those that must come first.
         let found = try await self.jobs(
-            matching: filter, oldestFirst: action.verb != .cancel,
-            after: action.searchCursor.isEmpty ? nil : action.searchCursor,
+            matching: filter, oldestFirst: action.verb != .cancel, after: cursor.isEmpty ? nil : cursor,
             atMost: Self.countedMax)
-        let jobs = found.jobs.map(\.identity)
-        try await pool.execute(
-            SQL.bulkCount(
-                id: action.id, cursor: action.searchCursor, nextCursor: found.next, subsystems: jobs.map(\.subsystem),
-                keys: jobs.map(\.key)))
+        let next: String? = found.next.map { part + $0 } ?? nextPart
+        return (found.jobs.map(\.identity), next)
     }
 
     package func bulkAction(_ id: String) async throws -> BulkAction? {

@@ -68,6 +68,13 @@ extension FleetStore {
         try await pool.execute(SQL.runNow(subsystem: identity.subsystem, key: identity.key))
     }
 
+    /// Makes a job that waits in steps due now. Its waits stay open.
+    ///
+    /// - Returns: false if the job does not wait in a step.
+    package func wakeNow(_ identity: JobIdentity) async throws -> Bool {
+        try await pool.execute(SQL.wakeNow(subsystem: identity.subsystem, key: identity.key))
+    }
+
     /// The jobs that this worker runs and that were cancelled, with the reasons.
     package func cancelledJobs(_ owner: WorkerEpoch) async throws -> [(identity: JobIdentity, reason: String)] {
         try await pool.execute(SQL.cancelledJobs(worker: owner.worker, epoch: owner.epoch))

@@ -1,4 +1,5 @@
--- Bulk actions: retry, cancel or drop the jobs that match a filter, or run them before their time.
+-- Bulk actions: retry, cancel or drop the jobs that match a filter, run them before their time, or wake them.
+-- letters.functions.sql adds dead letters to a cancel, and takeback.functions.sql takes a cancel back.
 --
 --   counting ─▶ ready ─▶ running ─▶ done
 --       │         │       │ ▲  └──▶ stopped
@@ -29,15 +30,19 @@ language sql stable as $$
     select strpos(patch, to_json(person)::text) > 0 or strpos(patch, to_json('user:' || person)::text) > 0
 $$;
 
--- Returns why a bulk action must skip a job, or null: 'clean-up', 'dropped', 'unpatchable', 'no-time', its state, or a retry's refusal.
+-- Returns why a bulk action must skip a job, or null: 'clean-up', 'dropped', 'unpatchable', 'no-time', 'no-step', its state, or
+-- a retry's refusal.
 -- `compensated` lists the failed jobs whose on_failure job has begun. The caller gets it from gaia.compensated, once for a whole batch.
 create or replace function gaia.bulk_objection(bulk gaia.bulk_action, job gaia.job, compensated text[]) returns text
 language sql stable as $$
     select case
         when bulk.verb = 'cancel' then
-            case when job.finished_at is not null then job.state when job.is_cleanup and not bulk.includes_cleanup then 'clean-up' end
+            case when job.finished_at is not null and not gaia.has_skipped_step(job) then job.state
+                when job.is_cleanup and not bulk.includes_cleanup then 'clean-up' end
         when bulk.verb = 'drop' then case when job.state <> 'discarded' then job.state when job.is_dropped then 'dropped' end
         when bulk.verb = 'run' then case when not gaia.can_run_now(job) then 'no-time' end
+        when bulk.verb = 'wake' then case when not gaia.can_wake_now(job) then 'no-step' end
+        when bulk.verb = 'take-back' then gaia.take_back_objection(bulk, job)
         else coalesce(
             (gaia.retry_objection(job, false, compensated)).reason,
             case when bulk.patch is not null and gaia.patched(job.payload, bulk.patch) is null then 'unpatchable' end)
@@ -48,10 +53,12 @@ $$;
 -- - Cancel: cancelling one job can let another start. So we take the waiting jobs first, and cancel a group from its last job backwards.
 -- - Retry and drop: we sort by the time that a job ended, or by its creation if it has a group. Clean-up jobs come last.
 -- - Run: we sort by the time at which a job is due.
+-- - Wake and take-back: we sort by creation. The first number is the stage of a take-back.
 create or replace function gaia.bulk_place(verb text, job gaia.job) returns bigint[]
 language sql stable as $$
     select case
         when verb = 'run' then array[gaia.microseconds(nullif(job.not_before, 'infinity'))]
+        when verb in ('wake', 'take-back') then array[0, gaia.microseconds(job.created_at), coalesce(job.group_position, 0)]
         when verb <> 'cancel' then array[
             job.is_cleanup::integer, gaia.microseconds(case when job.group_name is null then job.finished_at else job.created_at end),
             coalesce(job.group_position, 0)]
@@ -118,8 +125,11 @@ begin
                 objection, jsonb_path_query_array(coalesce(bulk.examples -> objection, '[]') || names, '$[0 to 4]')), '{}')
             from (
                 select objection, jsonb_agg(subsystem || '/' || key order by subsystem, key) as names from matched
-                where objection is not null and bulk.verb = 'retry' group by 1) named)
+                where objection is not null and bulk.verb in ('retry', 'take-back') group by 1) named)
     into bulk.jobs, bulk.is_cut, bulk.longer_subjects, bulk.types, bulk.states, bulk.left_alone, bulk.examples;
+    if next_cursor is null and not bulk.is_cut and bulk.verb in ('cancel', 'take-back') then
+        bulk := gaia.bulk_count_letters(bulk, jobs_max);
+    end if;
     if next_cursor is null or bulk.is_cut then
         bulk.state := 'ready';
         if bulk.verb = 'cancel' then
@@ -151,7 +161,7 @@ create or replace function gaia.bulk_stop_outdated(bulk gaia.bulk_action) return
 language plpgsql as $$
 begin
     -- The leader may not have noticed such an event yet. Only then is gaia.may_have_ended true for the largest possible token.
-    if bulk.verb = 'retry' and (gaia.may_have_ended(~(1::bigint << 63))
+    if bulk.verb in ('retry', 'take-back') and (gaia.may_have_ended(~(1::bigint << 63))
         or exists (select from gaia.timeline where cause in ('failover', 'restore') and noticed_at > bulk.created_at)) then
         update gaia.bulk_action set state = 'stopped', changed_at = now() where id = bulk.id;
         insert into gaia.operator_action (actor, verb, target, target_kind, outcome)
@@ -189,6 +199,9 @@ declare
     payloads text[] := '{}';
     -- Groups that have a locked job, as SUBSYSTEM/GROUP. We postpone their other jobs too, to keep each group in order.
     held text[] := '{}';
+    -- For each schedule whose ticks must not overlap, the run that this batch retries.
+    ticks jsonb := '{}';
+    schedule text;
 begin
     for counted in select * from gaia.bulk_job where action = bulk.id order by place, subsystem, key limit rows_max loop
         exit when cardinality(keys) = batch_size or bulk.changed + bulk.skipped = bulk.jobs;
@@ -201,20 +214,33 @@ begin
             end if;
         end if;
         continue when stored.subsystem || '/' || stored.group_name = any (held);
-        if coalesce(stored.retried_at, stored.created_at) is distinct from counted.since
+        -- A retry takes one tick of such a schedule at a time, and waits while another one runs.
+        schedule := case when bulk.verb = 'retry' and stored.finished_at is not null then gaia.exclusive_schedule(stored.run) end;
+        if schedule is not null then
+            perform gaia.hold_schedules(array[stored.run]) where not ticks ? schedule;
+            if coalesce(ticks ->> schedule <> stored.run, gaia.overlapping_job(stored.run) is not null) then
+                held := held || (stored.subsystem || '/' || stored.group_name);
+                continue;
+            end if;
+            ticks := ticks || jsonb_build_object(schedule, stored.run);
+        end if;
+        -- An operator may have published a dead letter again since the count. Its job was sent before the action all the same.
+        if not counted.is_dead_letter and coalesce(stored.retried_at, stored.created_at) is distinct from counted.since
             -- The operator has confirmed the end of the wait that we counted, and not of a later sleep or retry.
             or bulk.verb = 'run' and gaia.bulk_place(bulk.verb, stored) <> counted.place
             or gaia.bulk_objection(bulk, stored, compensated) is not null then
             bulk.skipped := bulk.skipped + 1;
         else
             if bulk.verb = 'cancel' and not (case when counted.follows_caller then gaia.cancel_with_caller(stored, bulk.reason)
-                else gaia.cancel_at_once(stored.subsystem, stored.key, bulk.reason, is_decision => true) end) then
+                else gaia.bulk_cancel(bulk, counted.subsystem, counted.key) end) then
                 held := held || (stored.subsystem || '/' || stored.group_name);
                 continue;
             elsif bulk.verb = 'drop' then
                 perform gaia.drop_jobs(array[stored.subsystem], array[stored.key]);
             elsif bulk.verb = 'run' then
                 perform gaia.run_now(stored.subsystem, stored.key);
+            elsif bulk.verb = 'wake' then
+                perform gaia.wake_now(stored.subsystem, stored.key);
             end if;
             bulk.changed := bulk.changed + 1;
             subsystems := subsystems || stored.subsystem;
@@ -259,16 +285,19 @@ begin
     bulk.passed := bulk.passed + passed_count;
     bulk.failures := bulk.failures + cardinality(failed_jobs);
     bulk.failed_job := coalesce(failed_jobs[1], bulk.failed_job);
-    if batch_size is not null then
+    if batch_size is not null and bulk.verb = 'take-back' then
+        bulk := gaia.take_back_batch(bulk, batch_size);
+    elsif batch_size is not null then
         bulk := gaia.bulk_batch(bulk, batch_size);
     end if;
     if bulk is distinct from previous then
         update gaia.bulk_action
         set state = bulk.state, changed = bulk.changed, skipped = bulk.skipped, passed = bulk.passed, failures = bulk.failures,
-            failed_job = bulk.failed_job, waves = bulk.waves, wave = bulk.wave, changed_at = now()
+            failed_job = bulk.failed_job, waves = bulk.waves, wave = bulk.wave, left_alone = bulk.left_alone, examples = bulk.examples,
+            changed_at = now()
         where id = bulk.id;
     end if;
-    return bulk.changed + bulk.skipped > previous.changed + previous.skipped;
+    return bulk.changed + bulk.skipped > previous.changed + previous.skipped or bulk.passed > previous.passed + passed_count;
 exception when lock_not_available then
     return false;
 end $$;

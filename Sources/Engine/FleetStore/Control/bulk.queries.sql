@@ -18,6 +18,31 @@ values (@verb, @filter::text::jsonb, @actor, @includes_cleanup, @patch, @sender,
       and split_part(@filter::text::jsonb ->> 'type', '.', 1) in ('', known.name)))
 returning id, case when unread <> '{}' then pg_notify('gaia_control', '')::text end as _notified;
 
+-- name: bulkAddTakeBack :one
+-- Adds the action that takes back a cancel. As in `SQL.bulkAdd`, we abandon the actor's oldest action if too many have not started.
+with replaced as (
+    update gaia.bulk_action set state = 'abandoned'
+    where state in ('counting', 'ready') and id in (
+        select id from gaia.bulk_action where has_rows and state in ('counting', 'ready') and actor = @actor
+        order by created_at desc offset @unstarted_max::int8 - 1)
+)
+insert into gaia.bulk_action (verb, takes_back, filter, actor)
+select 'take-back', id, filter, @actor from gaia.bulk_action where id = @cancel and verb = 'cancel'
+returning id;
+
+-- name: bulkCancelled :many
+-- Lists a page of the jobs whose requests a take-back would lift. @after is the last job of the previous page, as SUBSYSTEM/KEY.
+select subsystem, key from gaia.cancellation
+where bulk_action = (select takes_back from gaia.bulk_action where id = @id) and subsystem || '/' || key > @after::text
+order by subsystem || '/' || key limit @at_most;
+
+-- name: bulkCancelUnknownLetters :one
+-- null: @types[], @runs[], @subjects[], @sent_ats[]
+select gaia.cancel_unknown_letters(array(
+    select row(subsystem, key, sent_at, null, type, run, subject, null)::gaia.dead_letter
+    from unnest(@subsystems::text[], @keys::text[], @types::text[], @runs::text[], @subjects::text[], @sent_ats::timestamptz[])
+        as given (subsystem, key, type, run, subject, sent_at)));
+
 -- name: bulkUnread :many
 -- returns: UnreadQueue
 -- Before an action counts its jobs, their messages must be moved from the queues into the ledger. This lists the queues that actions

@@ -47,11 +47,13 @@ create index request_scope on gaia.request (scope, claimed_at) where scope is no
 create index request_parent on gaia.request (parent, claimed_at) where parent is not null;
 create index request_age on gaia.request (sender, sent_at);
 
--- Each row is one action that retries, cancels, drops or runs all jobs that match a filter: see bulk.functions.sql.
+-- Each row is one action that retries, cancels, drops, runs or wakes all jobs that match a filter: see bulk.functions.sql.
 create table gaia.bulk_action (
     -- The id is random. After a restore, a sequence would repeat ids, and a web form that is still open could start the wrong action.
     id text primary key default left(md5(gen_random_uuid()::text), 12),
-    verb text not null check (verb in ('retry', 'cancel', 'drop', 'run')),
+    verb text not null check (verb in ('retry', 'cancel', 'drop', 'run', 'wake', 'take-back')),
+    -- For a 'take-back': the cancel that it takes back. That selects its jobs, and `filter` is only a copy.
+    takes_back text,
     -- Selects the jobs: a `JobFilter` as JSON. We set it to null when it names an erased person.
     filter jsonb,
     includes_cleanup boolean not null default false,
@@ -75,7 +77,7 @@ create table gaia.bulk_action (
     types text[] not null default '{}',
     states jsonb not null default '{}',
     left_alone jsonb not null default '{}',
-    -- For a retry: up to 5 example jobs for each reason in `left_alone`, as SUBSYSTEM/KEY.
+    -- For a retry and a take-back: up to 5 example jobs for each reason in `left_alone`, as SUBSYSTEM/KEY.
     examples jsonb not null default '{}',
     -- Counts the jobs whose subject matches the filter only as a prefix, such as 'anna' for the filter 'ann'.
     longer_subjects bigint not null default 0,
@@ -117,6 +119,8 @@ create table gaia.bulk_job (
     -- is_child: a call has created the job. follows_caller: the action also cancels one of its callers. See sparing.functions.sql.
     is_child boolean not null default false,
     follows_caller boolean not null default false,
+    -- True if only the job's message existed at the count, as a dead letter.
+    is_dead_letter boolean not null default false,
     primary key (action, place, subsystem, key)
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 10000);
 create index bulk_job_key on gaia.bulk_job (key);

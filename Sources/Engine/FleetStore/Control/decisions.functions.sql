@@ -116,6 +116,11 @@ begin
             the_subsystem, the_key, decision, note, case decision when 'succeeded' then coalesce(the_output, 'null') end,
             drops => decision = 'discarded');
     else
+        perform gaia.hold_schedules(array[locked.run]);
+        if locked.ends_as is null and gaia.overlapping_job(locked.run) is not null then
+            raise exception 'the job would go on beside %, and the ticks of its schedule must not overlap; resolve the step when that job '
+                'has ended', gaia.overlapping_job(locked.run) using errcode = 'invalid_parameter_value';
+        end if;
         perform gaia.restart_jobs(array[the_subsystem], array[the_key], note);
         -- The operator decided about one step only. If somebody had asked to cancel the job, that request still applies.
         perform gaia.cancel(the_subsystem, the_key, reason, false) from gaia.cancellation where subsystem = the_subsystem and key = the_key;
@@ -167,4 +172,23 @@ begin
             using errcode = 'invalid_parameter_value';
     end if;
     return true;
+end $$;
+
+-- Whether a job waits in a step, so that gaia.wake_now can replay it. A job whose end is decided runs no more of its handler.
+create or replace function gaia.can_wake_now(job gaia.job) returns boolean
+language sql stable as $$ select (job.waits_for = 'step' and job.ends_as is null) is true $$;
+
+-- Makes a job that waits in steps due now, and leaves its waits open. So its handler is replayed, and the job meets the code of a deploy.
+--   select gaia.wake_now('shop', 'order-17');
+-- Returns false if the job does not wait in a step.
+create or replace function gaia.wake_now(the_subsystem text, the_key text) returns boolean
+language plpgsql as $$
+declare
+    locked gaia.job;
+begin
+    select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    if locked.not_before > now() and gaia.can_wake_now(locked) then
+        perform gaia.make_due(the_subsystem, the_key, now());
+    end if;
+    return gaia.can_wake_now(locked);
 end $$;

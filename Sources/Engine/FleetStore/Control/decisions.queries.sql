@@ -52,3 +52,6 @@ select gaia.cancel(@subsystem, @key, @reason);
 
 -- name: runNow :one
 select gaia.run_now(@subsystem, @key);
+
+-- name: wakeNow :one
+select gaia.wake_now(@subsystem, @key);

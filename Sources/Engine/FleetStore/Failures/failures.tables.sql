@@ -64,8 +64,15 @@ create table gaia.dead_letter (
     at timestamptz not null default now(),
     -- When an operator deleted the message. Jobs that depend on this job by then stop waiting. Later ones wait for a new job with this key.
     dropped_at timestamptz,
+    -- What the message says about its job, so that the job counts in its run, and a filter finds it. Null if it is unknown or erased.
+    type text,
+    run text,
+    subject text,
+    -- Why the message was dead-lettered, such as 'invalid-payload'.
+    reason text,
     primary key (subsystem, key)
 );
+create index dead_letter_run on gaia.dead_letter (run, at) where run is not null;
 
 -- Payloads that a worker is about to decode. The application's code does that before the claim, and can crash the worker. A row that
 -- stays behind tells the next worker so. Only redelivered messages get a row: see Receiving.swift.

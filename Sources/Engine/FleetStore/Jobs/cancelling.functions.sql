@@ -19,6 +19,9 @@ begin
     end if;
     the_reason := left(coalesce(the_reason, 'cancelled'), 500);
     select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    -- A bulk action may have cancelled the job already. If that action is taken back, this decision must still stand.
+    update gaia.cancellation request set has_others = true
+    where is_decision and request.subsystem = the_subsystem and request.key = the_key and request.bulk_action is not null;
     if locked.is_undoing then
         -- The job winds down already. We only note a decision, so that a retry of its run leaves it alone.
         answer := 'requested';

@@ -46,7 +46,9 @@ $$;
 create or replace function gaia.run_cancel_reason(the_run text, is_cleanup boolean) returns text
 language plpgsql stable strict as $$
 begin
-    return (select reason from gaia.run_cancellation where hash = gaia.text_hash(the_run) and (includes_cleanup or not is_cleanup));
+    return (
+        select reason from gaia.run_cancellation
+        where hash = gaia.text_hash(the_run) and lifted_at is null and (includes_cleanup or not is_cleanup));
 end $$;
 
 -- Builds an error that does not come from a handler. gaia.end_job and gaia.restart_jobs add the attempt's number to it.

@@ -14,10 +14,14 @@ create table gaia.cancellation (
     is_decision boolean not null default true,
     -- True if the request took effect at once. False if the job was running or not stored yet: the leader then checks on it later.
     ended_job boolean not null default false,
+    -- The bulk action that has made this request. It can be taken back, unless somebody else has cancelled the job too (`has_others`).
+    bulk_action text,
+    has_others boolean not null default false,
     primary key (subsystem, key)
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 create index cancellation_recent on gaia.cancellation (requested_at);
 create index cancellation_open on gaia.cancellation (requested_at) where not ended_job;
+create index cancellation_bulk on gaia.cancellation (bulk_action, (subsystem || '/' || key)) where bulk_action is not null;
 
 -- Requests to cancel a run: see runs.functions.sql.
 create table gaia.run_cancellation (
@@ -31,7 +35,11 @@ create table gaia.run_cancellation (
     sweep_at timestamptz not null default now(),
     swept_time timestamptz not null default '-infinity',
     swept_subsystem text not null default '',
-    swept_key text not null default ''
+    swept_key text not null default '',
+    -- `lifted_at`: when a retry of the run has ended the cancellation. The row stays for some minutes: see lifting.functions.sql.
+    -- `lift_seen_at`: when the leader first saw that. No transaction that began later can have seen the cancellation.
+    lifted_at timestamptz,
+    lift_seen_at timestamptz
 );
 create index run_cancellation_due on gaia.run_cancellation (sweep_at) where run is not null;
 

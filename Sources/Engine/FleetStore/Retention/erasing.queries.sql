@@ -102,6 +102,9 @@ with actions as (
     where reason <> gaia.without_id(reason, @person)
         or run <> gaia.without_id(run, @person) and not exists (select from gaia.job where job.run = request.run)
     returning 1
+), dead_letters as (
+    update gaia.dead_letter set subject = null, run = case when run = gaia.without_id(run, @person) then run end
+    where subject <> gaia.without_id(subject, @person) or run <> gaia.without_id(run, @person)
 ), pauses as (
     update gaia.pause set reason = gaia.without_id(reason, @person) where reason <> gaia.without_id(reason, @person) returning 1
 ), closed as (

@@ -67,6 +67,7 @@ with now_leading as (
         select ctid from gaia.cancellation
         where requested_at < now() - @hours::int4 * interval '1 hour' and exists (select from now_leading)
           and not exists (select from gaia.job_by_key(cancellation.subsystem, cancellation.key))
+          and not exists (select from gaia.dead_letter_by_key(cancellation.subsystem, cancellation.key) where dropped_at is null)
         for update skip locked))
 ), run_cancellations as (
     delete from gaia.run_cancellation
@@ -74,13 +75,17 @@ with now_leading as (
         select hash from gaia.run_cancellation
         where requested_at < now() - @hours::int4 * interval '1 hour' and exists (select from now_leading)
           and not exists (select from gaia.jobs_of_run(run_cancellation.run))
+          and not exists (select from gaia.dead_letters_of_run(run_cancellation.run) where dropped_at is null)
         for update skip locked))
 ), dead_letters as (
-    -- Keep a dead letter while it has a dependent job that can still run.
+    -- Keep a dead letter while it has a dependent job that can still run, or its run has jobs. An operator can publish its message again
+    -- at any time, so a cancel must still find it. But nobody tells us of a purge, so we give that up after 90 days.
     delete from gaia.dead_letter
     where ctid = any (array(
         select ctid from gaia.dead_letter
         where at < now() - @hours::int4 * interval '1 hour' and exists (select from now_leading)
+          and (type is null or dropped_at is not null or at < now() - interval '90 days')
+          and not exists (select from gaia.jobs_of_run(dead_letter.run))
           and not exists (
             select from gaia.dependencies_on(dead_letter.subsystem || '/' || dead_letter.key) dependency
             where (select state from gaia.job_by_key(dependency.subsystem, dependency.key)) not in ('succeeded', 'cancelled'))

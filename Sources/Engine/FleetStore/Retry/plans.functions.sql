@@ -59,6 +59,10 @@ begin
                 where gaia.fate_of_child(child, stored) = 'withdraw' order by subsystem, key);
         end if;
         continue when judged.job = any (withdrawn);
+        if judged.is_named and judged.reason is null and gaia.overlapping_job(stored.run) is not null then
+            return next (judged.job, null, 'leave', 'overlap', gaia.overlapping_job(stored.run))::gaia.retry_line;
+            return;
+        end if;
         line := (judged.job, null, case when judged.reason is null then 'run' else 'leave' end, judged.reason, judged.other);
         if judged.is_named and judged.reason is null then
             -- The operator named this job, so we retry it even if a bulk retry would skip it. `reason` then says what the objection is.
@@ -114,5 +118,7 @@ begin
     where judged.reason is null and not is_repeated and (stored).steps > 0 and line.step is not null and line.action in ('keep', 'leave')
     union
     select subsystem || '/' || key, null, 'keep', case when is_cleanup and not is_child then 'clean-up' end, null
-    from gaia.job where run = the_run and state = 'succeeded' and subsystem || '/' || key <> all (repeat);
+    from gaia.job where run = the_run and state = 'succeeded' and subsystem || '/' || key <> all (repeat)
+    union
+    select subsystem || '/' || key, null, 'leave', 'dead-lettered', null from gaia.dead_letters_of_run(the_run) where dropped_at is null;
 end $$;

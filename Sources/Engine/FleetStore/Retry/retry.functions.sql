@@ -143,10 +143,14 @@ begin
         where reached.reason is null and not dependency.is_call and dependent.state = 'cancelled'
     ), judged as materialized (
         select distinct on (job) named.subsystem, named.key, job,
-            coalesce(named.reason, case when compensated.other is not null then 'compensated' end) as reason,
-            case when named.reason is null then compensated.other else named.other end as other
+            coalesce(named.reason, case
+                when compensated.other is not null then 'compensated' when tick.other is not null then 'overlap' end) as reason,
+            case when named.reason is null then coalesce(compensated.other, tick.other) else named.other end as other
         from (select *, subsystem || '/' || key as job from reached) named
         left join gaia.compensated(array(select subsystem || '/' || key from reached where reason is null and not is_named), repeat)
+            using (job)
+        -- For a named job, gaia.retry checks the overlap. A step also names the child that it calls again, and that is no new tick.
+        left join gaia.overlapping_jobs(array(select subsystem || '/' || key from reached where reason is null and not is_named)) tick
             using (job)
         order by job, named.reason nulls first
     ), needs as materialized (
@@ -177,6 +181,9 @@ begin
         reason := 'compensated';
     elsif reason is null and not is_named and compensated is null then
         select 'compensated', failed.other into reason, other from gaia.compensated(array[job_name], '{}') failed where job = job_name;
+    end if;
+    if reason is null then
+        select 'overlap', running into reason, other from gaia.overlapping_job(stored.run) running where running is not null;
     end if;
 end $$;
 
@@ -228,6 +235,8 @@ declare
     is_repeated boolean;
 begin
     perform gaia.withdraw_old_plans(subsystems, keys, is_named, repeat, payloads) where payloads is not null;
+    perform gaia.hold_schedules(array(
+        select run from unnest(subsystems, keys) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) where not is_named));
     select array_agg(subsystem) as subsystems, array_agg(key) as keys, array_agg(payload) as payloads into chosen
     from (
         select job.subsystem, job.key, case when not gaia.is_same_json(payloads[number], job.payload) then payloads[number] end as payload
@@ -355,6 +364,10 @@ begin
     end if;
     repeat := coalesce(repeat, '{}');
     perform gaia.check_retry(locked, the_payload, repeat);
+    perform gaia.hold_schedules(array[locked.run]);
+    if locked.state in ('discarded', 'cancelled', 'indeterminate') and gaia.overlapping_job(locked.run) is not null then
+        return 'overlap';
+    end if;
     if gaia.run_again(array[the_subsystem], array[the_key], true, repeat, concat_ws(
         ', ', 'run again by an operator', case when not gaia.is_same_json(the_payload, locked.payload) then 'with another payload' end,
         'repeating ''' || nullif(array_to_string(repeat[:10], ''', '''), '') || ''''), array[the_payload]) > 0 then
@@ -408,7 +421,8 @@ $$;
 -- A job that a person has cancelled or dropped stays as it is.
 -- The jobs in `repeat` run again with all their steps and with new idempotency keys, even if they have succeeded.
 --   select * from gaia.retry_run('import-may', repeat => '{shop/import-may/tidy}');
--- `outcome` is 'retried'; 'unknown'; or 'busy' if nothing was changed, because `busy_job` must end first.
+-- `outcome` is 'retried'; 'unknown'; or 'busy' if nothing was changed, because `busy_job` must end first. That can be a job of
+-- another tick, if the run is a tick of a schedule whose ticks must not overlap.
 -- This can take the lock of a backlog, so commit at once.
 create or replace function gaia.retry_run(
     run text, repeat text[] default '{}', out outcome text, out retried integer, out was_cancelled boolean, out busy_job text)
@@ -420,8 +434,9 @@ declare
 begin
     perform gaia.check_run(the_run);
     select 'retried', 0, false, coalesce(repeat, '{}') into outcome, retried, was_cancelled, repeat;
-    perform from gaia.run_cancellation where hash = gaia.text_hash(the_run) for update;
-    if not found and not exists (select from gaia.job where run = the_run) then
+    perform from gaia.run_cancellation where hash = gaia.text_hash(the_run) and lifted_at is null for update;
+    if not found and not exists (select from gaia.job where run = the_run) and not exists (select from gaia.dead_letters_of_run(the_run))
+    then
         outcome := 'unknown';
         return;
     end if;
@@ -430,13 +445,15 @@ begin
       and (state in ('discarded', 'cancelled') or subsystem || '/' || key = any (repeat)
            or finished_at is null and not gaia.has_begun(job) and (is_cleanup or repeat <> '{}'));
     stopped := gaia.stopped_in_run(the_run, repeat);
-    busy_job := gaia.busy_job(the_run);
+    perform gaia.hold_schedules(array[the_run]);
+    busy_job := coalesce(gaia.busy_job(the_run), gaia.overlapping_job(the_run));
     if busy_job is not null then
         outcome := 'busy';
         return;
     end if;
 
-    delete from gaia.run_cancellation where hash = gaia.text_hash(the_run);
+    -- Until we commit, workers still cancel jobs that we cannot see. The leader retries those: see lifting.functions.sql.
+    update gaia.run_cancellation set lifted_at = now(), sweep_at = now() where hash = gaia.text_hash(the_run) and lifted_at is null;
     was_cancelled := found;
     -- Cancelling the run added a row to gaia.cancellation for each running job. We delete these rows, unless the job is undoing its steps.
     -- Otherwise a job that has become indeterminate would be cancelled as soon as an operator resolves its step.

@@ -37,8 +37,19 @@ where subsystem = @subsystem and key = @key and state in ('discarded', 'cancelle
 
 -- name: runBusyJob :one
 -- null: job
-select gaia.busy_job(@run) as job;
+select coalesce(gaia.busy_job(@run), gaia.overlapping_job(@run)) as job;
 
 -- name: runRetry :one
 -- null: busy_job
 select outcome, retried, was_cancelled, busy_job from gaia.retry_run(@run, @repeated_jobs);
+
+-- name: sweepLiftedRun :count
+-- Takes one run whose cancellation was lifted, and retries the jobs that its retry has missed. Returns no row if none is due.
+with due as materialized (
+    select request from gaia.run_cancellation request
+    where run is not null and sweep_at <= now() and lifted_at is not null and exists (select from gaia.leader where term = @term)
+    order by sweep_at
+    limit 1
+    for update skip locked
+)
+select gaia.sweep_lifted_run(request) from due;

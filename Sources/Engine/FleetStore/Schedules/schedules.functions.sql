@@ -82,7 +82,8 @@ $$;
 
 -- Returns an unfinished job from an earlier run of the schedule, as SUBSYSTEM/KEY, or null. The job that the schedule created counts until
 -- it ends. We ignore the run's other jobs if they need an operator, because the run has then failed and must not hold up later ticks.
-create or replace function gaia.cron_predecessor(the_name text) returns text
+-- We leave out `except_run`, whose jobs an operator wants to run again.
+create or replace function gaia.cron_predecessor(the_name text, except_run text default null) returns text
 language plpgsql stable as $$
 begin
     return (
@@ -93,7 +94,7 @@ begin
             select subsystem || '/' || key from gaia.job
             where run = cron_job.key and finished_at is null and not gaia.needs_operator(subsystem, key)
             limit 1) unfinished
-        where cron_job.name = the_name);
+        where cron_job.name = the_name and cron_job.key is distinct from except_run);
 end $$;
 
 -- Creates a job for a schedule. The job starts a run, whose name is the job's key. Returns false if another producer's job has that key.

@@ -8,7 +8,7 @@ package struct RunSummary: Sendable, Equatable {
         case running
         /// The run was cancelled, and a job has not ended yet.
         case cancelling
-        /// Nothing goes on without an operator, and a job is discarded, indeterminate or blocked.
+        /// Nothing goes on without an operator, and a job is discarded, indeterminate, blocked or a dead letter.
         case failed
         /// Every job has ended, and the run or one of its jobs was cancelled.
         case cancelled
@@ -19,7 +19,8 @@ package struct RunSummary: Sendable, Equatable {
 
     package let name: String
     /// The number of jobs in each state that occurs: a ``JobState``, one of ``JobFilter/waits``,
-    /// `skipped` (it runs only on failure, and nothing failed), or `caught` (it has failed, and its caller has gone on).
+    /// `dead-lettered` (its message is in `gaia.dead`), `skipped` (it runs only on failure, and nothing failed),
+    /// or `caught` (it has failed, and its caller has gone on).
     package let counts: [String: Int]
     /// Whether the run has more jobs than were counted. The newest are counted.
     package let isCut: Bool
@@ -31,7 +32,9 @@ package struct RunSummary: Sendable, Equatable {
     var isOutlived = false
 
     package var jobs: Int { counts.values.reduce(0, +) }
-    package var endedJobs: Int { count("succeeded", "skipped", "caught", "discarded", "indeterminate", "cancelled") }
+    package var endedJobs: Int {
+        count("succeeded", "skipped", "caught", "discarded", "dead-lettered", "indeterminate", "cancelled")
+    }
     /// When its last job ended. Nil while one has not.
     package var finishedAt: String? { isCut || endedJobs < jobs ? nil : lastEndAt }
 
@@ -39,7 +42,7 @@ package struct RunSummary: Sendable, Equatable {
         if endedJobs + count("blocked") < jobs { return cancellation == nil ? .running : .cancelling }
         if isCut || isOutlived { return .unknown }
         if cancellation != nil, endedJobs == jobs { return .cancelled }
-        if count("discarded", "indeterminate", "blocked") > 0 { return .failed }
+        if count("discarded", "dead-lettered", "indeterminate", "blocked") > 0 { return .failed }
         return count("cancelled") > 0 ? .cancelled : .succeeded
     }
 
@@ -81,6 +84,8 @@ package struct RunJob: Sendable, Equatable {
     package let parent: JobIdentity?
     /// Whether a step has called it.
     package let isCalled: Bool
+    /// Whether the ledger has no row for it, because its message was dead-lettered.
+    package var isDeadLetter = false
     /// The jobs that it waits for, or has waited for.
     package var after: [JobIdentity] = []
 }
@@ -91,11 +96,12 @@ package struct RunDetails: Sendable {
     package let jobs: [RunJob]
     /// False if jobs or dependencies are left out.
     package let isWhole: Bool
-    /// The first ``failuresMax`` of the counted jobs that are discarded or indeterminate.
+    /// The first ``failuresMax`` of the counted jobs that are discarded, indeterminate or dead letters.
     package let failures: [RunJob]
 
     package static let jobsMax = 12_000
     static let dependenciesMax = 30_000
+    static let deadLettersMax = 1_000
     package static let failuresMax = 20
     package static let countedMax = 100_000
 }
@@ -115,7 +121,8 @@ package struct RunRetryAnswer: Sendable, Equatable {
         case retried
         /// The ledger has no job of the run, and no request to cancel it.
         case unknown
-        /// Nothing was changed: a job that was asked to stop, or a clean-up job, still runs. Try again when it has ended.
+        /// Nothing was changed: a job that was asked to stop, a clean-up job, or another tick of its schedule still runs.
+        /// Try again when it has ended.
         case busy
     }
 
@@ -159,6 +166,13 @@ extension RunJob {
             finished: row.finished,
             errorCode: row.errorCode, errorMessage: row.errorMessage,
             parent: row.parent.flatMap { JobIdentity($0) }, isCalled: row.isCalled)
+    }
+
+    fileprivate init(letter row: SQL.RunDeadLettersRow) {
+        self.init(
+            identity: JobIdentity(subsystem: row.subsystem, key: row.key), type: row.type ?? row.subsystem,
+            state: row.state, isCleanup: false, steps: 0, errors: 0, created: row.at, started: nil, finished: row.at,
+            errorCode: row.reason, errorMessage: nil, parent: nil, isCalled: false, isDeadLetter: true)
     }
 }
 
@@ -250,7 +264,15 @@ extension FleetStore {
         if summary.counts["discarded"] ?? summary.counts["indeterminate"] != nil {
             failures = try await read(oldest: 0, newest: RunDetails.failuresMax, onlyFailures: true)
         }
-        let isWhole = newest == 0 && dependencies.count < RunDetails.dependenciesMax
+        let rows = try await pool.execute(SQL.runDeadLetters(run: name, atMost: RunDetails.deadLettersMax))
+        let letters = rows.map { RunJob(letter: $0) }
+        if !letters.isEmpty {
+            // The dependents of a dead letter can be older or newer than it is.
+            jobs = (jobs + letters).sorted { $0.created < $1.created }
+            failures = Array((letters.filter { $0.state != "cancelled" } + failures).prefix(RunDetails.failuresMax))
+        }
+        let isWhole =
+            letters.count < RunDetails.deadLettersMax && newest == 0 && dependencies.count < RunDetails.dependenciesMax
         return RunDetails(summary: summary, jobs: jobs, isWhole: isWhole, failures: failures)
     }
 
@@ -261,12 +283,14 @@ extension FleetStore {
         try await pool.execute(SQL.runCancel(run: name, reason: reason, includesCleanup: includesCleanup))
     }
 
-    /// Cancels some stored jobs of one cancelled run.
+    /// Cancels some stored jobs of one cancelled run, and retries the jobs that the retry of one run has missed.
     ///
     /// - Returns: false if no run was due for that.
     @discardableResult
     package func sweepCancelledRun(term: Int64) async throws -> Bool {
-        try await pool.execute(SQL.sweepRun(term: term)) > 0
+        let cancelled = try await pool.execute(SQL.sweepRun(term: term))
+        let lifted = try await pool.execute(SQL.sweepLiftedRun(term: term))
+        return cancelled + lifted > 0
     }
 
     /// A job that must end before the run can be retried.

@@ -10,6 +10,33 @@
 create or replace function gaia.jobs_of_run(the_run text) returns setof gaia.job
 language sql stable as $$ select * from gaia.job where run = the_run offset 0 $$;
 
+-- Returns the dead letters that stand for jobs of a run. One whose key the ledger has stands for nothing.
+create or replace function gaia.dead_letters_of_run(the_run text) returns setof gaia.dead_letter
+language sql stable as $$
+    select * from gaia.dead_letter letter
+    where run = the_run and not exists (select from gaia.job_by_key(letter.subsystem, letter.key)) offset 0
+$$;
+
+-- Returns the state that we show for a dead letter in its run. A cancelled one does not run even if an operator publishes it again.
+create or replace function gaia.letter_state_in_run(letter gaia.dead_letter) returns text
+language sql stable as $$
+    select case
+        when exists (select from gaia.cancellation_by_key(letter.subsystem, letter.key))
+            or gaia.run_cancel_reason(letter.run, false) is not null then 'cancelled'
+        when letter.dropped_at is null then 'dead-lettered' else 'discarded' end
+$$;
+
+-- Whether a claim has cancelled this job while its run was being retried, and the leader has yet to retry it: see lifting.functions.sql.
+create or replace function gaia.awaits_lifting(job gaia.job) returns boolean
+language plpgsql stable as $$
+begin
+    return job.attempt = 0 and not job.is_child and job.parent_key is null and (gaia.last_error(job.errors)).code = 'cancelled'
+        and exists (
+            select from gaia.run_cancellation
+            where hash = gaia.text_hash(job.run) and lift_seen_at is null and lifted_at > coalesce(job.retried_at, '-infinity'))
+        and not gaia.is_given_up(job) and not exists (select from gaia.dependencies_of(job.subsystem, job.key));
+end $$;
+
 -- Whether any caller still needs a child's result: the caller is waiting for it, or has stopped and would call it again in a retry.
 -- With `heeds_people`, we ignore callers that a person has cancelled, dropped or resolved as discarded.
 create or replace function gaia.is_wanted(child gaia.job, heeds_people boolean) returns boolean
@@ -29,6 +56,7 @@ language sql stable as $$
     select case
         when gaia.is_not_needed(job.state, job.errors) then 'skipped'
         when job.is_child and job.state in ('discarded', 'cancelled') and not gaia.is_wanted(job, false) then 'caught'
+        when job.state = 'cancelled' and gaia.awaits_lifting(job) then 'queued'
         when job.waits_for = 'jobs' then gaia.wait_of(job.subsystem, job.key, job.waits_for)
         when job.finished_at is null and (job.steps > 0 or job.group_name is not null)
             and gaia.needs_operator(job.subsystem, job.key) then 'blocked'
@@ -75,13 +103,14 @@ declare
 begin
     select 0, 0, 0, true into cancelled, requested, spared, is_complete;
     for listed in
-        select created_at, subsystem, key, finished_at, is_cleanup from gaia.job
+        -- A job that a deploy has stopped has not ended for good, and must wind down.
+        select created_at, subsystem, key, finished_at is not null and not gaia.has_skipped_step(job) as has_ended, is_cleanup from gaia.job
         where run = request.run and (created_at, subsystem, key) > (request.swept_time, request.swept_subsystem, request.swept_key)
         order by created_at, subsystem, key
         limit jobs_max
     loop
         seen := seen + 1;
-        continue when listed.finished_at is not null;
+        continue when listed.has_ended;
         if listed.is_cleanup and not request.includes_cleanup then
             spared := spared + 1;
             continue;
@@ -91,7 +120,7 @@ begin
             is_complete := false;
             perform gaia.wake_later(listed.subsystem, listed.key);
         end if;
-        continue when locked.run is distinct from request.run or locked.finished_at is not null;
+        continue when locked.run is distinct from request.run or locked.finished_at is not null and not gaia.has_skipped_step(locked);
         -- A child that we have handed over to a clean-up job takes its own children along, after we have listed them.
         continue when locked.is_cleanup and not request.includes_cleanup or locked.is_child and gaia.hand_over(locked);
         if is_patient then
@@ -129,14 +158,21 @@ language plpgsql security definer set search_path = pg_catalog, pg_temp set enab
 #variable_conflict use_variable
 declare
     request gaia.run_cancellation;
+    letters integer;
 begin
     perform gaia.check_run(run);
+    -- Wait for a retry of the run that is under way. If it has lifted an earlier request, this one starts afresh.
+    perform from gaia.run_cancellation where hash = gaia.text_hash(run) for update;
+    delete from gaia.run_cancellation where hash = gaia.text_hash(run) and lifted_at is not null;
+    letters := (select count(*) from gaia.dead_letters_of_run(run) letter where gaia.letter_state_in_run(letter) = 'dead-lettered');
     insert into gaia.run_cancellation as stored (hash, run, reason, includes_cleanup)
     values (gaia.text_hash(run), run, left(coalesce(reason, 'cancelled'), 500), includes_cleanup is true)
     on conflict on constraint run_cancellation_pkey do update
-    set run = excluded.run, includes_cleanup = stored.includes_cleanup or excluded.includes_cleanup, swept_time = default
+    set run = excluded.run, includes_cleanup = stored.includes_cleanup or excluded.includes_cleanup, swept_time = default,
+        lifted_at = null, lift_seen_at = null
     returning stored.* into request;
     perform gaia.spare_shared_children(run);
     select * into cancelled, requested, spared, is_complete from gaia.sweep_run(request, true);
-    is_known := exists (select from gaia.jobs_of_run(run));
+    cancelled := cancelled + letters;
+    is_known := exists (select from gaia.jobs_of_run(run)) or exists (select from gaia.dead_letters_of_run(run));
 end $$;

@@ -36,10 +36,10 @@ order by started_at desc, run desc;
 
 -- name: runSummaries :many
 -- null: state, jobs, finished_at, is_outlived, requested_at, reason, includes_cleanup, started_at
--- Counts the jobs of each run by state. A run without jobs gets one row with a null state.
+-- Counts the jobs of each run by state, with its dead letters. A run without jobs gets one row with a null state.
 with named as materialized (
     select run, exists (select from gaia.jobs_of_run(given.run) offset @counted_max) as is_cut,
-        (select request from gaia.run_cancellation request where hash = gaia.text_hash(given.run)) as request
+        (select request from gaia.run_cancellation request where hash = gaia.text_hash(given.run) and lifted_at is null) as request
     from unnest(@runs::text[]) as given (run)
 )
 select run, state, jobs, finished_at, is_outlived, (request).requested_at, (request).reason, (request).includes_cleanup,
@@ -48,8 +48,10 @@ from named
 left join lateral (
     select state, count(*) as jobs, max(finished_at) as finished_at, bool_and(outlived is true) as is_outlived
     from (
-        select gaia.state_in_run(job) as state, finished_at, outlived from gaia.job
-        where run = named.run order by created_at desc, subsystem desc, key desc limit @counted_max
+        (select gaia.state_in_run(job) as state, finished_at, outlived from gaia.job
+        where run = named.run order by created_at desc, subsystem desc, key desc limit @counted_max)
+        union all
+        (select gaia.letter_state_in_run(letter), at, false from gaia.dead_letters_of_run(named.run) letter limit @counted_max)
     ) counted
     group by state
 ) summary on true;
@@ -72,11 +74,17 @@ from (
     select case when job.state <> 'succeeded' and (gaia.last_error(errors)).kind <> 'retried' then gaia.last_error(errors) end as error
 ) latest;
 
+-- name: runDeadLetters :many
+-- null: type, reason
+-- Lists the oldest dead letters of a run. The time is in seconds since 1970.
+select subsystem, key, type, gaia.letter_state_in_run(letter) as state, reason, date_part('epoch', at) as at
+from gaia.dead_letters_of_run(@run) letter order by letter.at, subsystem, key limit @at_most;
+
 -- name: sweepRun :count
 -- Takes the cancelled run that has waited longest for the leader, and cancels the next page of its jobs. Returns no row if none is due.
 with due as materialized (
     select request from gaia.run_cancellation request
-    where run is not null and sweep_at <= now() and exists (select from gaia.leader where term = @term)
+    where run is not null and sweep_at <= now() and lifted_at is null and exists (select from gaia.leader where term = @term)
     order by sweep_at
     limit 1
     for update skip locked

@@ -31,7 +31,8 @@ extension DashboardPages {
                 "Run now…", .run,
                 filter.cause.isEmpty && ["", "scheduled", "retrying", "sleeping"].contains(filter.state)
             ),
-            ("Retry…", .retry, isAny || state == .discarded || state == .cancelled),
+            ("Wake…", .wake, ["sleeping", "awaiting-signal", "awaiting-call"].contains(filter.state)),
+            ("Retry…", .retry, isAny || state == .discarded || state == .cancelled || state == .indeterminate),
             ("Drop…", .drop, isAny || state == .discarded),
             ("Cancel unfinished…", .cancel, filter.cause.isEmpty && state?.isFinal != true && state != .indeterminate),
         ]
@@ -58,6 +59,7 @@ extension DashboardPages {
         let selection = fields.filter { $0.key.hasPrefix("job-") }.map(\.value)
         guard selection.count <= Self.rowsMax else { throw PageError("Select at most \(Self.rowsMax) jobs.") }
         if !selection.isEmpty { request.selection = selection }
+        if !self["cancel"].isEmpty { request.action = self["cancel"] }
         if !self["again"].isEmpty {
             let old = try await ShowBulkAction(self["again"]).perform(in: operations)
             guard let filter = try await store.bulkAction(old.id)?.filter, canShow(filter, of: old) else {
@@ -89,7 +91,7 @@ extension DashboardPages {
         let cleanup: HTML = """
             <button formaction='/bulk-count' name='again' value='\(action.id)'>Count clean-up jobs too</button>
             """
-        let title = action.jobs > 0 ? "\(action.title)?" : "No job to \(action.verb.rawValue)"
+        let title = action.jobs > 0 ? "\(action.title)?" : action.emptyTitle
         let cause = try await self.cause(filter)
         // The first finding is the filter. If that is only a cause, its id adds nothing to its description.
         let findings = action.findings.dropFirst(!cause.text.isEmpty && filter?.fields.count == 1 ? 1 : 0)
@@ -164,7 +166,9 @@ extension DashboardPages {
     private func controls(_ action: BulkView) -> HTML {
         let id = ["id": action.id]
         let canContinue = action.state == .failed && action.changed + action.skipped < action.jobs
+        let takeBack: HTML = bulkButton("Take back…", .takeBack, ["cancel": action.id])
         return """
+            \(if: action.canTakeBack, takeBack)\
             \(if: canContinue, button("Continue past failures", "continue bulk action", id))\
             \(if: [.running, .failed].contains(action.state), button("Stop", "stop bulk action", id))
             """

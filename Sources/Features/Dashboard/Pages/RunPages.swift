@@ -101,8 +101,9 @@ extension DashboardPages {
 
     private func failures(of answer: ShowRun.Answer) -> HTML {
         let table = HTML.table(["Job", "State", "Error", "Remedy"], answer.failures, bytesMax: 20_000) { failure in
-            [
-                "<a href='\(address("/job", ["id": failure.job]))'>\(failure.job, max: 120)</a>", .state(failure.state),
+            let link = failure.state == "dead-lettered" ? "/failures" : address("/job", ["id": failure.job])
+            return [
+                "<a href='\(link)'>\(failure.job, max: 120)</a>", .state(failure.state),
                 "\(failure.code ?? "", max: 100)<small>\(content(failure.message ?? "", of: failure.type, max: 300))</small>",
                 "\(failure.remedy, max: 1_000)",
             ]
@@ -114,6 +115,7 @@ extension DashboardPages {
 
     private static func canRetry(_ run: RunView) -> Bool {
         run.cancellation != nil || run.counts["discarded"] != nil || run.counts["cancelled"] != nil
+            || run.counts["indeterminate"] != nil
     }
 
     private func repeatForm(of run: RunView) -> HTML {

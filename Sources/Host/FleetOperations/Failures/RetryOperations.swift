@@ -295,14 +295,17 @@ package struct PlanRunRetry: FleetOperation {
             return Job.flaw(inKey: job.key)
         }
         guard let details = try await context.store.run(named: name) else { throw unknownRun(name) }
-        let stopped = (details.failures + details.jobs).filter { ["discarded", "cancelled"].contains($0.state) }
+        let stopped = (details.failures + details.jobs).filter {
+            !$0.isDeadLetter && ["discarded", "cancelled"].contains($0.state)
+        }
         try context.settings.features.require(subsystems: Set(stopped.map(\.identity.subsystem)).sorted())
         let lines = try await explainingRefusal(ofStep: nil) {
             try await context.store.retryPlan(ofRun: name, repeating: jobs)
         }
         var plan = RetryPlan(lines, showsNames: showsNames)
         if let busy = try await context.store.busyJob(ofRun: name) {
-            plan.refusal = isBusy(showsNames ? busy : nil)
+            let overlaps = lines.contains { $0.reason == "overlap" }
+            plan.refusal = overlaps ? isOverlapping(showsNames ? busy : nil) : isBusy(showsNames ? busy : nil)
         } else if details.summary.cancellation != nil {
             plan.notes = ["Lifts the cancellation of the run."]
         } else if !lines.runsJobs {
@@ -310,6 +313,11 @@ package struct PlanRunRetry: FleetOperation {
         }
         return plan
     }
+}
+
+private func isOverlapping(_ job: String?) -> String {
+    "the ticks of its schedule must not overlap, and \(job ?? "another tick") has not ended; retry the run when it has, "
+        + "and pause the schedule first if its ticks leave no gap"
 }
 
 private func isBusy(_ job: String?) -> String {
@@ -332,7 +340,7 @@ package struct RetryRun: ChangingOperation {
 
     package static let endpoint = Endpoint(
         .post, "/v1/runs/{name}/retry", needs: .grant(.operate), .runs,
-        "Run the failed and the cancelled jobs of a run again. It leaves decisions alone. The answer is 409 if there is nothing to retry, or a job is still stopping or cleaning up.",
+        "Run the failed and the cancelled jobs of a run again. It leaves decisions alone. The answer is 409 if there is nothing to retry, a job is still stopping or cleaning up, or the run would overlap another tick of its schedule.",
         members: ["name": .runName, "repeat": .repeatedJobs, "confirm": .confirm], notes: ["plan": .retryPlan],
         errors: [404, 409], share: runRequests)
     let name: String

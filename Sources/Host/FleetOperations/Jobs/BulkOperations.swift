@@ -49,19 +49,30 @@ package struct BulkView: Codable, Sendable {
 
     /// Such as "Retry 42 jobs".
     package var title: String {
-        let word = verb.rawValue.prefix(1).uppercased() + verb.rawValue.dropFirst()
+        var word: String = verb.rawValue.prefix(1).uppercased() + verb.rawValue.dropFirst()
+        if verb == .takeBack { word = "Take back the cancel of" }
         return "\(word) \(state == .counting ? "at least " : "")\(Format.jobs(jobs))"
     }
 
+    /// The title of an action without jobs.
+    package var emptyTitle: String { "No job to \(verbText)" }
+    package var verbText: String { verb == .takeBack ? "take back" : verb.rawValue }
+
+    /// Whether it is a cancel that has ended and has changed jobs.
+    package var canTakeBack: Bool { verb == .cancel && changed > 0 && (state == .done || state == .stopped) }
+
     /// What was counted, in sentences.
     package var findings: [String] {
-        let words = [
-            "clean-up": "for clean-up", "run-cancelled": "in a cancelled run", "decided": "cancelled by a person",
+        let words: [String: String] = [
+            "clean-up": "for clean-up", "run-cancelled": "in a cancelled run",
+            "decided": verb == .takeBack ? "that somebody else has cancelled too" : "cancelled by a person",
             "caught": "whose caller has gone on", "compensated": "whose failure another job has handled",
             "upstream": "behind a cancelled or dropped job", "child": "whose called job cannot run again",
             "unpatchable": "whose payload or patch the database cannot read",
-            "handled": "whose handler has dealt with the failure", "undone": "whose handler has undone its steps",
-            "no-time": "not waiting for a time",
+            "handled": "whose handler has dealt with the failure", "undone": "with steps that were undone",
+            "no-time": "not waiting for a time", "no-step": "not waiting in a step",
+            "overlap": "that would overlap another tick of their schedule; retry them when it has ended",
+            "unsearchable": "dead-lettered, whose payload cannot be searched; check them before you retry them",
             "shared": "that other jobs need", "withdrawn": "withdrawn by a corrected retry",
         ]
         func list(_ counts: [String: Int], _ names: [String: [String]] = [:]) -> [String] {
@@ -106,19 +117,32 @@ package struct BulkView: Codable, Sendable {
                 + "are left alone. So are indeterminate jobs, and decisions of people and handlers."
         case .cancel:
             "Waiting jobs will not run, and workers stop the running ones. Jobs that need them to succeed are cancelled too. "
-                + "Jobs that arrive later are left alone. You can retry the cancelled jobs only one by one, by name."
+                + "Jobs that arrive later are left alone. You can take the cancel back, except for jobs that have undone steps."
         case .drop:
             "The jobs leave the failures, and stay in the ledger as discarded. Their groups go on, "
                 + "and jobs that need them to succeed are cancelled."
         case .run: "Delayed jobs, retries and sleeping jobs become due now. Pauses, limits and groups still apply."
+        case .wake:
+            "Jobs that wait in a step are replayed now, so that they meet the code of a deploy. Their waits do not end."
+        case .takeBack:
+            "The cancelled jobs run again, and keep their succeeded steps. Requests that have not taken effect are lifted. "
+                + "The action waits for jobs that are still stopping. A job stays cancelled if it has undone a step."
         }
     }
 
     package var progress: String {
-        let done =
-            [.retry: "retried", .cancel: "cancelled or stopping", .drop: "dropped", .run: "made due"][verb] ?? ""
+        let done: String =
+            switch verb {
+            case .retry: "retried"
+            case .cancel: "cancelled or stopping"
+            case .drop: "dropped"
+            case .run: "made due"
+            case .wake: "woken"
+            case .takeBack: "taken back"
+            }
+        let rest = verb == .takeBack ? "could not be taken back" : "had changed since the count"
         return "\(Format.count(changed)) of \(Format.jobs(jobs)) \(done)."
-            + (skipped == 0 ? "" : " \(Format.count(skipped)) had changed since the count.")
+            + (skipped == 0 ? "" : " \(Format.count(skipped)) \(rest).")
             + (failures == 0 ? "" : " \(Format.count(failures)) failed again.")
     }
 }
@@ -142,6 +166,7 @@ package struct CountBulkAction: FleetOperation {
         "Count the jobs for a new bulk action. It changes no job. If the state is `counting`, ask again until it is `ready`.",
         members: [
             "verb": .cases(of: BulkAction.Verb.self), "all": "Whether to cancel clean-up jobs too.",
+            "action": .string("For `take-back`: the id of the cancel. Leave out `filter`.", length: 1...100),
             "patch": .object("For a retry with `cause` as its filter: members that replace those of each payload."),
             "filter": .object(
                 "The parameters of `GET /v1/jobs`.",
@@ -158,8 +183,10 @@ package struct CountBulkAction: FleetOperation {
             ).closed,
         ], returns: .bulkAction, errors: [404, 409])
     let verb: String
-    let filter: [String: JSONValue]
+    let filter: [String: JSONValue]?
     let all: Bool?
+    /// The cancel to take back.
+    package var action: String?
     package var patch: RawJSON?
     /// Only for pages; see ``JobFilter/jobs``.
     package var selection: [String]?
@@ -170,15 +197,21 @@ package struct CountBulkAction: FleetOperation {
     ///   - filter: ``JobFilter/fields``.
     ///   - all: whether to cancel clean-up jobs too.
     package init(_ verb: String, filter: [String: String], all: Bool = false) {
-        (self.verb, self.filter, self.all) = (verb, filter.mapValues { .string($0) }, all)
+        (self.verb, self.all) = (verb, all)
+        self.filter = filter.mapValues { JSONValue.string($0) }
     }
 
     package func run(in context: OperationContext) async throws -> BulkView {
         guard let verb = BulkAction.Verb(rawValue: verb) else {
-            throw Problem(.unprocessableContent, "'verb' must be retry, cancel, drop or run")
+            throw Problem(.unprocessableContent, "'verb' must be retry, cancel, drop, run, wake or take-back")
+        }
+        if verb == .takeBack { return try await countTakeBack(in: context) }
+        if action != nil { throw Problem(.unprocessableContent, "'action' is only for take-back; remove it") }
+        guard let conditions = self.filter else {
+            throw Problem(.unprocessableContent, "'filter' is missing; to act on all jobs, give an empty object")
         }
         var fields: [String: String] = [:]
-        for (name, value) in filter {
+        for (name, value) in conditions {
             switch value {
             case .string(let text): fields[name] = text
             case .bool(let isExact) where name == "exact": fields[name] = String(isExact)
@@ -200,6 +233,26 @@ package struct CountBulkAction: FleetOperation {
         let id = try await context.store.addBulkAction(
             verb, on: filter, by: context.actor, includesCleanup: all ?? false, patch: patch, sender: context.sender)
         return try await context.bulkAction(id)
+    }
+
+    private func countTakeBack(in context: OperationContext) async throws -> BulkView {
+        guard let action, filter?.isEmpty != false, all != true, patch == nil, selection == nil else {
+            throw Problem(
+                .unprocessableContent,
+                "a cancel is taken back as a whole; give its id as 'action', and no filter or option")
+        }
+        let cancel = try await context.bulkAction(action)
+        guard cancel.verb == .cancel else {
+            throw Problem(
+                .unprocessableContent, "only a cancel can be taken back, and \(action) is a \(cancel.verb.rawValue)")
+        }
+        if cancel.state == .running {
+            throw Problem.wrongState("the cancel is still running; stop it first: \(shell: "gaia bulk stop \(action)")")
+        }
+        guard cancel.state == .done || cancel.state == .stopped else {
+            throw Problem.wrongState("the cancel \(action) was never started, so there is nothing to take back")
+        }
+        return try await context.bulkAction(context.store.addTakeBack(of: action, by: context.actor))
     }
 
     /// All jobs of a cause have one type, so a few of them show whether the caller has the grants for all.
@@ -276,6 +329,9 @@ package struct StartBulkAction: ChangingOperation {
         guard pastFailures != true || action.verb == .retry, reason == nil || action.verb == .cancel else {
             throw Problem(.unprocessableContent, "only a retry can go past failures, and only a cancel has a reason")
         }
+        if limit != nil, action.verb == .takeBack {
+            throw Problem(.unprocessableContent, "a cancel is taken back as a whole; remove 'limit'")
+        }
         // The types are known only at the end of the count.
         if action.state == .counting { throw Problem(.conflict, "the jobs are still being counted; try again soon") }
         if action.jobs == 0 {
@@ -283,7 +339,7 @@ package struct StartBulkAction: ChangingOperation {
             throw Problem(.conflict, "the action has no jobs; \(advice)")
         }
         if action.verb == .cancel { for type in action.types { try context.require(Grant("cancel", type)) } }
-        if action.verb == .retry {
+        if action.verb == .retry || action.verb == .takeBack {
             try context.settings.features.require(subsystems: action.types.map { String($0.prefix { $0 != "." }) })
         }
     }
@@ -301,7 +357,7 @@ package struct StartBulkAction: ChangingOperation {
     }
 
     package func outcome(of action: BulkView) -> String? {
-        "Started to \(action.verb.rawValue) \(Format.jobs(action.jobs))\(action.pastFailures ? ", past failures" : "")."
+        "Started to \(action.verbText) \(Format.jobs(action.jobs))\(action.pastFailures ? ", past failures" : "")."
     }
 }
 
@@ -360,11 +416,12 @@ extension JSONSchema {
     static let bulkAction = JSONSchema.of(
         BulkView.self,
         [
-            "filter": "In words.", "jobs": "The jobs that it acts on.", "states": "The counted jobs by state.",
+            "filter": "In words.", "jobs": "The jobs that it acts on.",
+            "states": "The counted jobs by state, or as `dead-lettered`.",
             "left_alone":
-                "The other matches: by state, by a reason of a retry's plan, or as `clean-up` or `unpatchable`.",
+                "The other matches: by state, by a reason of a retry's plan, or as `clean-up`, `unpatchable`, `no-time`, `no-step`, `undone` or `unsearchable`.",
             "examples":
-                "For a retry: up to 5 jobs for each member of `left_alone`. Empty without `view`, for a filter with a subject, and in the answer to a change.",
+                "For a retry and a take-back: up to 5 jobs for each member of `left_alone`. Empty without `view`, for a filter with a subject, and in the answer to a change.",
             "longer_subjects": "Counted jobs whose subject is longer than that of the filter.",
             "downstream": "At least this many other jobs are cancelled with them. Not counted for over 10,000 jobs.",
             "is_cut": "Whether more jobs match than one action takes.", "changed": "Jobs that it has acted on.",

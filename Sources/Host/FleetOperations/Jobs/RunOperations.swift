@@ -37,7 +37,8 @@ package struct RunView: Codable, Sendable {
     /// ``counts`` in the order of a progress bar: the jobs that have ended come first.
     package var parts: [(state: String, count: Int)] {
         let first = [
-            "succeeded", "skipped", "caught", "discarded", "indeterminate", "cancelled", "running", "retrying",
+            "succeeded", "skipped", "caught", "discarded", "dead-lettered", "indeterminate", "cancelled", "running",
+            "retrying",
         ]
         return (first + counts.keys.filter { !first.contains($0) }.sorted()).compactMap { state in
             counts[state].map { (state, $0) }
@@ -86,9 +87,10 @@ package struct ShowRun: FleetOperation {
 
         enum CodingKeys: CodingKey { case run, failures, tree }
 
-        /// The discarded and indeterminate jobs that are not among ``failures``.
+        /// The discarded, dead-lettered and indeterminate jobs that are not among ``failures``.
         package var furtherFailures: Int {
-            max(0, run.counts["discarded", default: 0] + run.counts["indeterminate", default: 0] - failures.count)
+            let counts: [Int] = ["discarded", "dead-lettered", "indeterminate"].map { run.counts[$0] ?? 0 }
+            return max(0, counts.reduce(0, +) - failures.count)
         }
     }
 
@@ -130,7 +132,8 @@ package struct ShowRun: FleetOperation {
         if !details.failures.isEmpty { advice.run = (name, try await context.store.busyJob(ofRun: name)) }
         var failures: [FailedJob] = []
         for job in details.failures.prefix(failuresMax) {
-            let remedy = try await advice.text(for: job.identity)
+            var remedy = Self.remedy(forLetter: job, namesCommands: !isPage)
+            if !job.isDeadLetter { remedy = try await advice.text(for: job.identity) }
             failures.append(
                 FailedJob(
                     job: job.identity.description, type: job.type, state: job.state, code: job.errorCode,
@@ -138,6 +141,12 @@ package struct ShowRun: FleetOperation {
         }
         let tree = isPage ? [] : RunTree(details.jobs, total: details.summary.jobs).lines
         return Answer(run: RunView(details.summary), failures: failures, tree: tree, details: details)
+    }
+
+    private static func remedy(forLetter job: RunJob, namesCommands: Bool) -> String {
+        guard job.state == "dead-lettered" else { return "Its message was dropped. To run it, send the job again." }
+        guard namesCommands else { return "Its message is a dead letter. You can retry or drop it under Failures." }
+        return "its message is a dead letter; see why: \(shell: "gaia dead show \(job.identity)")"
     }
 }
 

@@ -134,16 +134,31 @@ package struct RunJobNow: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/jobs/{subsystem}/{key}/run-now", needs: .grant(.operate), .control,
         "End the wait of a delayed job or a retry, or the sleep of a job. For a job that waits only for signals, calls or other jobs, the answer is 409.",
-        id: "runNow", returns: .changedJob, errors: [404, 409])
+        id: "runNow",
+        members: [
+            "wake": "Whether to replay a job that waits in any step instead. Its waits stay open, also a sleep."
+        ], returns: .changedJob, errors: [404, 409])
     let subsystem, key: String
+    let wake: Bool?
 
-    package init(_ job: JobIdentity) { (subsystem, key) = (job.subsystem, job.key) }
+    /// - Parameter wake: whether to replay a job that waits in steps, without ending its waits.
+    package init(_ job: JobIdentity, wake: Bool = false) {
+        (subsystem, key) = (job.subsystem, job.key)
+        self.wake = wake ? true : nil
+    }
 
-    package var change: Change { Change("run now", on: "\(subsystem)/\(key)") }
+    package var change: Change { Change(wake == true ? "wake" : "run now", on: "\(subsystem)/\(key)") }
     package var changedJob: JobIdentity? { JobIdentity(subsystem: subsystem, key: key) }
 
     package func run(in context: OperationContext) async throws -> ChangedJob {
         let record = try await context.existingJob(subsystem, key)
+        if wake == true {
+            guard try await context.store.wakeNow(record.identity) else {
+                throw Problem.wrongState(
+                    "\(record.identity) does not wait in a step; see: \(shell: "gaia job explain \(record.identity)")")
+            }
+            return try await ChangedJob(record, in: context)
+        }
         guard try await explainingRefusal(ofStep: nil, { try await context.store.runNow(record.identity) }) else {
             throw Problem.wrongState(
                 "\(record.identity) does not wait for a time; see: \(shell: "gaia job explain \(record.identity)")")

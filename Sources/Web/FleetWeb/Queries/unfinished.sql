@@ -13,7 +13,8 @@ with step as (
 ), ended as (
     select id from step s
     where not case when s.subsystem = '' then (select count(*) > 0 from gaia.cron where name = s.key)
-        when s.subsystem = '(run)' then (select count(*) > 0 from gaia.run_cancellation where hash = decode(s.key, 'hex'))
+        when s.subsystem = '(run)' then (
+            select count(*) > 0 from gaia.run_cancellation where hash = decode(s.key, 'hex') and lifted_at is null)
         else coalesce(
             (select j.state in ('scheduled', 'queued', 'running', 'retrying') from gaia.job j
                 where j.subsystem = s.subsystem and j.key = s.key),

@@ -96,6 +96,7 @@ def filter_failure(context, failure, case, response):
     # The conditions of a filter have their own rules, and options depend on the verb.
     bulk_rules = "'from'", "'until'", "'exact'", "1000 bytes", "'all' is only for", "the reason can have"
     bulk_rules += "an exact match needs", "only a retry can go past", "'patch' is only for"
+    bulk_rules += "'action' is only for", "'filter' is missing", "taken back"
     has_filter = case.path.startswith("/v1/bulk-actions") or (case.method.upper(), case.path) == ("GET", "/v1/jobs")
     if has_filter and response.status_code in (400, 422) and any(map(response.text.count, bulk_rules)):
         return False
