@@ -3,11 +3,13 @@
 -- For example, the runs 'monday' and 'tuesday' both call the job api/rates by its key. The first call creates it, in the run 'monday'.
 -- If that run is cancelled, api/rates moves to 'tuesday' and goes on. So every claim can still decide by the job's own run alone.
 
--- Lists the unfinished jobs that need this job's result: they wait for it in a call, or name it in `after`. A job can appear twice.
+-- Lists the jobs that still need this job's result: they wait for it in a call, or name it in `after`. A job can appear twice.
+-- An indeterminate caller counts, because an operator may let it go on. A caller whose end is decided needs only the calls of its undos.
 create or replace function gaia.jobs_that_need(the_subsystem text, the_key text) returns setof gaia.job
 language sql stable as $$
     select caller.* from gaia.calls_of(the_subsystem, the_key) step, gaia.job_by_key(step.subsystem, step.key) caller
-    where step.state in ('waiting', 'again') and caller.finished_at is null
+    where step.state in ('waiting', 'again') and caller.state not in ('succeeded', 'discarded', 'cancelled')
+      and (caller.ends_as is null or starts_with(step.name, 'undo:'))
     union all
     select dependent.*
     from gaia.dependencies_on(the_subsystem || '/' || the_key) dependency, gaia.job_by_key(dependency.subsystem, dependency.key) dependent
@@ -104,11 +106,7 @@ begin
     perform from gaia.job where subsystem = the_subsystem and key = the_key for no key update skip locked;
     if not found then
         return false;
-    elsif exists (select from gaia.jobs_that_need(the_subsystem, the_key))
-        -- An indeterminate caller goes on waiting when an operator has decided.
-        or exists (
-            select from gaia.calls_of(the_subsystem, the_key) step, gaia.job_by_key(step.subsystem, step.key) caller
-            where step.state = 'waiting' and caller.state = 'indeterminate') then
+    elsif exists (select from gaia.jobs_that_need(the_subsystem, the_key)) then
         return true;
     end if;
     return gaia.cancel_at_once(the_subsystem, the_key, format('its callers have stopped, and %s no longer waits for it', dependent));
