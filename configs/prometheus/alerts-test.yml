@@ -12,6 +12,20 @@ tests:
         values: '_x5 1x2 stale'
       - series: 'gaia_subsystem_indeterminate_jobs{subsystem="shop",instance="d2"}'
         values: '_x9 1x30'
+      - series: 'gaia_subsystem_undo_stuck_jobs{subsystem="shop",instance="d1"}'
+        values: '_x5 0x2 stale'
+      - series: 'gaia_subsystem_undo_stuck_jobs{subsystem="shop",instance="d2"}'
+        values: '_x9 0x30'
+      - series: 'gaia_subsystem_undo_stuck_jobs{subsystem="bank",instance="d1"}'
+        values: '1x30'
+      - series: 'gaia_subsystem_deploy_stopped_jobs{subsystem="shop",instance="d1"}'
+        values: '_x5 0x2 stale'
+      - series: 'gaia_subsystem_deploy_stopped_jobs{subsystem="shop",instance="d2"}'
+        values: '_x9 0x30'
+      - series: 'gaia_subsystem_deploy_stopped_jobs{subsystem="bank",instance="d1"}'
+        values: '1x30'
+      - series: 'gaia_subsystem_indeterminate_jobs{subsystem="bank",instance="d1"}'
+        values: '2x30'
     alert_rule_test:
       - eval_time: 4m
         alertname: GaiaJobIndeterminate
@@ -24,6 +38,40 @@ tests:
               summary: "A job of shop may or may not have taken effect"
               description: "Find it with gaia job list --state indeterminate. Check what it did, then resolve or retry it."
               runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiajobindeterminate"
+  # GaiaUndoStuck
+  - <<: *usual
+    input_series:
+      - series: 'gaia_subsystem_undo_stuck_jobs{subsystem="shop",instance="d1"}'
+        values: '0x4 1x40'
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: GaiaUndoStuck
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: GaiaUndoStuck
+        exp_alerts:
+          - exp_labels: {severity: critical, subsystem: shop}
+            exp_annotations:
+              summary: "A job of shop cannot undo its steps"
+              description: "gaia status names it. Try the undo again, or undo the step by hand."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaundostuck"
+  # GaiaDeployStoppedJobs
+  - <<: *usual
+    input_series:
+      - series: 'gaia_subsystem_deploy_stopped_jobs{subsystem="shop",instance="d1"}'
+        values: '0x4 1x40'
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: GaiaDeployStoppedJobs
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: GaiaDeployStoppedJobs
+        exp_alerts:
+          - exp_labels: {severity: critical, subsystem: shop}
+            exp_annotations:
+              summary: "A deploy has stopped jobs of shop"
+              description: "Their handler skips a recorded step. Declare the change or roll back, and retry them."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiadeploystoppedjobs"
   # GaiaJobsBlocked
   - <<: *usual
     input_series:

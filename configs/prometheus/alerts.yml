@@ -55,13 +55,32 @@ groups:
   - name: gaia-decisions
     rules:
       - alert: GaiaJobIndeterminate
-        expr: 'max by (subsystem) (last_over_time(gaia_subsystem_indeterminate_jobs[2m])) > 0'
+        # The next two alerts cover the other indeterminate jobs.
+        expr: >-
+          max by (subsystem) (last_over_time(gaia_subsystem_indeterminate_jobs[2m])
+            - last_over_time(gaia_subsystem_undo_stuck_jobs[2m]) - last_over_time(gaia_subsystem_deploy_stopped_jobs[2m])) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "A job of {{ $labels.subsystem }} may or may not have taken effect"
           description: "Find it with gaia job list --state indeterminate. Check what it did, then resolve or retry it."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiajobindeterminate'
+      - alert: GaiaUndoStuck
+        expr: 'max by (subsystem) (last_over_time(gaia_subsystem_undo_stuck_jobs[2m])) > 0'
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "A job of {{ $labels.subsystem }} cannot undo its steps"
+          description: "gaia status names it. Try the undo again, or undo the step by hand."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiaundostuck'
+      - alert: GaiaDeployStoppedJobs
+        expr: 'max by (subsystem) (last_over_time(gaia_subsystem_deploy_stopped_jobs[2m])) > 0'
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "A deploy has stopped jobs of {{ $labels.subsystem }}"
+          description: "Their handler skips a recorded step. Declare the change or roll back, and retry them."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiadeploystoppedjobs'
       - alert: GaiaJobsBlocked
         expr: 'max(last_over_time(gaia_fleet_blocked_jobs[2m])) > 0'
         for: 5m

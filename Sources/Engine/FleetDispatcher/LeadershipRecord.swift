@@ -97,6 +97,8 @@ package final class LeadershipRecord: Sendable {
     func measured(_ troubles: [SubsystemTrouble]) {
         let gauges: [RowGauge<SubsystemTrouble>] = [
             ("indeterminate_jobs", "Jobs that are indeterminate.", { Double($0.indeterminateJobs) }),
+            ("undo_stuck_jobs", "Indeterminate jobs that cannot undo a step.", { Double($0.undoStuckJobs) }),
+            ("deploy_stopped_jobs", "Indeterminate jobs whose handler skips a step.", { Double($0.deployStoppedJobs) }),
             ("discarded_ratio", "Share of the last hour's jobs that are still discarded.", { $0.discardedRatio }),
             ("retried_ratio", "Share of the attempts in ten minutes that led to a retry.", { $0.retriedRatio }),
             ("lost_workers", "Workers that have died in the last 15 minutes.", { Double($0.lostWorkers) }),

@@ -34,7 +34,7 @@ final class Dashboard: Sendable {
         ) {
             action(verb) { pages in Action(try request(pages), in: pages.operations, question: question) }
         }
-        operation("cancel", asking: "Cancel this job? If it waits in a step, it runs once more to undo its steps.") {
+        operation("cancel", asking: "Cancel this job? If it has steps, it stops its children and runs its undos.") {
             CancelJob(try $0.identity(), reason: "cancelled by \($0.user.name)")
         }
         operation("run now", asking: "Run this job now, before its time?") { RunJobNow(try $0.identity()) }

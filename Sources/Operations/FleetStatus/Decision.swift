@@ -48,7 +48,13 @@ extension Rules {
         guard let ledger else { return }
         let all = ledger.overview.undecided
         let (indeterminate, failed) = (all.filter(\.isIndeterminate), all.filter { !$0.isIndeterminate })
-        report(indeterminate: indeterminate, count: max(indeterminate.count, ledger.overview.indeterminateJobs))
+        let overview = ledger.overview
+        let (stuck, stopped) = (indeterminate.filter(\.isWindingDown), indeterminate.filter(\.isStoppedByDeploy))
+        let interrupted = indeterminate.filter { !$0.isWindingDown && !$0.isStoppedByDeploy }
+        let others = overview.indeterminateJobs - overview.undoStuckJobs - overview.deployStoppedJobs
+        report(undoStuck: stuck, count: max(stuck.count, overview.undoStuckJobs))
+        report(stoppedByDeploy: stopped, count: max(stopped.count, overview.deployStoppedJobs))
+        report(indeterminate: interrupted, count: max(interrupted.count, others))
         for backlog in ledger.backlogs {
             let name = backlog.subsystem.name
             let heads = all.filter { $0.blocksGroup && $0.identity.subsystem == name }
@@ -60,6 +66,40 @@ extension Rules {
         if !upstream.isEmpty || blocked > 0 && (all.isEmpty || blocked >= FleetOverview.countMax) {
             report(blockingJobs: upstream, blocked: blocked)
         }
+    }
+
+    private func report(undoStuck jobs: [UndecidedJob], count: Int) {
+        guard let first = jobs.first else { return }
+        let cause = first.obstacle.map { ": \($0.text)" } ?? ""
+        let blocks = first.blocks.map { " It blocks \($0)." } ?? ""
+        add(
+            .warning,
+            count == 1
+                ? "\(first.identity) cannot undo its steps\(cause).\(blocks)"
+                : "\(Format.capped(count)) jobs cannot undo their steps, among them \(Self.names(of: jobs)).",
+            "try the undo again, or undo the step by hand",
+            command: "see \(shell: "gaia job explain \(first.identity)")",
+            link: count == 1 ? first.link : .init("Show the jobs", "/jobs", ["state": "indeterminate"]),
+            decisions: jobs.map(\.decision))
+    }
+
+    private func report(stoppedByDeploy jobs: [UndecidedJob], count: Int) {
+        guard let first = jobs.first else { return }
+        let cause = first.obstacle.map { ": \($0.text)" } ?? ""
+        let blocks = first.blocks.map { " It blocks \($0)." } ?? ""
+        add(
+            .warning,
+            count == 1
+                ? "A deploy has stopped \(first.identity)\(cause).\(blocks)"
+                : "A deploy has stopped \(Format.capped(count)) jobs, among them \(Self.names(of: jobs)): their handlers skip recorded steps.",
+            "declare the change in the handler or deploy the old code, and retry",
+            command: "see \(shell: "gaia job explain \(first.identity)")",
+            link: count == 1 ? first.link : .init("Show the jobs", "/jobs", ["state": "indeterminate", "error": "step.skipped"]),
+            decisions: jobs.map(\.decision))
+    }
+
+    private static func names(of jobs: [UndecidedJob]) -> String {
+        jobs.prefix(3).map(\.identity.description).joined(separator: ", ")
     }
 
     private func report(indeterminate jobs: [UndecidedJob], count: Int) {
@@ -114,6 +154,11 @@ extension Rules {
 
 extension UndecidedJob {
     fileprivate var isIndeterminate: Bool { state == JobState.indeterminate.rawValue }
+    fileprivate var isStoppedByDeploy: Bool { !isWindingDown && code == "step.skipped" }
+    fileprivate var obstacle: StepObstacle? {
+        guard isIndeterminate else { return nil }
+        return StepObstacle(code: code, step: step, startedSteps: startedSteps, isWindingDown: isWindingDown)
+    }
     fileprivate var link: Alarm.Link { type == nil ? .messages : .job(identity.description) }
 
     fileprivate var blocks: String? {
@@ -123,8 +168,8 @@ extension UndecidedJob {
     }
 
     fileprivate var decision: Decision {
-        let step: String? = startedSteps.first.map { "in the step \($0)" }
-        let facts: [String?] = [type ?? state, step, blocks.map { "blocks \($0)" }]
+        let place: String? = obstacle?.text ?? startedSteps.first.map { "in the step \($0)" }
+        let facts: [String?] = [type ?? state, place, blocks.map { "blocks \($0)" }]
         return Decision(
             identity.description, link: link, facts: facts.compactMap { $0 }.joined(separator: " · "),
             text: message ?? "",
@@ -138,6 +183,7 @@ extension UndecidedJob {
         func adding(_ fields: [String: String?]) -> [String: String] {
             job.merging(fields.compactMapValues { $0 }) { $1 }
         }
+        if let obstacle { return obstacle.choices(for: job) }
         if isIndeterminate {
             let succeeded = adding(["decision": "succeeded", "step": startedSteps.first])
             let result: Decision.Input? = startedSteps.isEmpty ? nil : Decision.Input.result

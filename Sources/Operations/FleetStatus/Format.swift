@@ -21,6 +21,13 @@ package enum Format {
 
     package static func messages(_ number: Int) -> String { number == 1 ? "1 message" : "\(count(number)) messages" }
 
+    /// For example "2 of 10". A step can have more attempts than its job, and then the job's limit says nothing.
+    package static func attempt(_ number: Int, of limit: Int) -> String {
+        number > limit ? "\(number)" : "\(number) of \(limit)"
+    }
+
+    package static func steps(_ number: Int) -> String { number == 1 ? "1 step" : "\(count(number)) steps" }
+
     /// A count that stops at ``FleetOverview/countMax``.
     package static func capped(_ number: Int) -> String {
         number >= FleetOverview.countMax ? count(FleetOverview.countMax) + "+" : count(number)

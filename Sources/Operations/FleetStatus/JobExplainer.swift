@@ -59,7 +59,7 @@ package struct JobExplainer: Sendable {
         let all = timeline(record, job) + (listsSteps ? events(of: record) : [])
         return JobExplanation(
             job: "\(record.identity)", cause: cause,
-            sentence: Self.joined([sentence, next, removal, blockedGroup(record.identity, job)]),
+            sentence: Self.joined([sentence, job.state.isFinal ? undone(record) : "", next, removal, blockedGroup(record.identity, job)]),
             timeline: all.sorted { $0.at < $1.at })
     }
 
@@ -78,13 +78,17 @@ package struct JobExplainer: Sendable {
         case .discarded where job.claimedAt == nil:
             return ("discarded", "No worker could run it: \(lastError(record)).")
         case .discarded:
-            let count = job.attempt == 0 ? "" : " after \(job.attempt) of \(job.attemptsMax) attempts"
+            let count = job.attempt == 0 ? "" : " after \(Format.attempt(job.attempt, of: job.attemptsMax)) attempts"
             return ("discarded", "It was discarded\(count): \(lastError(record)).")
         case .cancelled:
             let reason = lastError(record)
             // Whoever cancels a job can give any reason. We look at it only to avoid saying "cancelled" twice.
             return ("cancelled", "It was \(reason.hasPrefix("cancelled ") ? "" : "cancelled: ")\(reason).")
         case .indeterminate:
+            if let stopped = try await store.stoppedJob(record.identity), let obstacle = StepObstacle(stopped) {
+                let start = stopped.isWindingDown ? "It cannot finish winding down" : "It has stopped before a new step"
+                return ("indeterminate", "\(start), because \(obstacle.text): \(lastError(record)).")
+            }
             let step = record.summary.steps.first(where: \.isStarted).map {
                 "Its step '\($0.name)' began at \($0.startedAt), has no result, and must not be repeated."
             }
@@ -96,10 +100,7 @@ package struct JobExplainer: Sendable {
                 "standby",
                 "Its state is \(job.state.rawValue) on a read-only standby, which cannot tell why. Connect to the primary."
             )
-        case _ where job.isUndoing:
-            let start = "It was cancelled while it waited, and runs once more to undo its steps."
-            if job.state == .running { return ("cancelling", start) }
-            return ("cancelling", Self.joined([start, try await waiting(record, job).sentence]))
+        case _ where record.endsAs != nil || job.isUndoing: return try await windingDown(record, job)
         case .running:
             if let owner = job.owner, owner.isOwner { return try await running(record.identity, job, on: owner) }
             let next = job.isRepeatable ? "runs again" : "becomes indeterminate"
@@ -131,7 +132,7 @@ package struct JobExplainer: Sendable {
 
     private func by(_ job: JobDiagnostics) -> String { job.owner.map { " on \($0.name)" } ?? "" }
 
-    private func running(_ identity: JobIdentity, _ job: JobDiagnostics, on owner: JobDiagnostics.Owner) async throws
+    func running(_ identity: JobIdentity, _ job: JobDiagnostics, on owner: JobDiagnostics.Owner) async throws
         -> Verdict
     {
         if owner.isNotStopping {
@@ -162,7 +163,7 @@ package struct JobExplainer: Sendable {
                 "It is running on \(owner.name) and waits for the lock '\(shown(lock.name))', \(holder)."
             )
         }
-        var sentence = "It is running on \(owner.name), attempt \(job.attempt) of \(job.attemptsMax)"
+        var sentence = "It is running on \(owner.name), attempt \(Format.attempt(job.attempt, of: job.attemptsMax))"
         if let fraction = job.progressFraction {
             let note = job.progressNote.flatMap(level.shown).map { " (\($0))" } ?? ""
             sentence += ", \(Format.percent(Double(fraction) ?? 0)) done\(note)"
@@ -172,7 +173,7 @@ package struct JobExplainer: Sendable {
         return ("running", sentence + ".")
     }
 
-    private func waiting(_ record: JobRecord, _ job: JobDiagnostics) async throws -> Verdict {
+    func waiting(_ record: JobRecord, _ job: JobDiagnostics) async throws -> Verdict {
         if let verdict = try await stepWait(record, job) { return verdict }
         if let pause = job.pause, job.place?.state != .replaced {
             let reason = pause.reason.isEmpty ? "" : " (\(pause.reason))"
@@ -194,7 +195,7 @@ package struct JobExplainer: Sendable {
             let isThrottled = errors(record).last?["kind"]?.string == "throttled"
             return (
                 isThrottled ? "rate-limited" : "retrying",
-                "Its next attempt (\(job.attempt + 1) of \(job.attemptsMax)) is in \(pause), at \(time), because "
+                "\(nextAttempt(record, job)) is in \(pause), at \(time), because "
                     + "\(isThrottled ? "it was rate limited" : "it failed"): \(lastError(record)).\(orphan)"
             )
         }
@@ -313,7 +314,7 @@ package struct JobExplainer: Sendable {
     }
 
     /// Empty if the ledger's JSON is damaged; `gaia job show` prints the raw text.
-    private func errors(_ record: JobRecord) -> [RawJSON] { (try? RawJSON(record.errors))?.elements ?? [] }
+    func errors(_ record: JobRecord) -> [RawJSON] { (try? RawJSON(record.errors))?.elements ?? [] }
 
     private func timeline(_ record: JobRecord, _ job: JobDiagnostics) -> [JobExplanation.Event] {
         var events: [JobExplanation.Event] = []

@@ -3,8 +3,8 @@ import FleetStore
 
 /// Decides what to suggest for a job that has not succeeded. Each command that it names works now, and undoes no decision unasked.
 package struct RetryAdvice: Sendable {
-    private let store: FleetStore
-    private let namesCommands: Bool
+    let store: FleetStore
+    let namesCommands: Bool
     /// Set this to suggest the retry of the whole run. `busyJob` must end before that.
     package var run: (name: String, busyJob: String?)?
 
@@ -25,7 +25,7 @@ package struct RetryAdvice: Sendable {
         case "upstream": "a job that it needs\(name) was cancelled or dropped"
         case "child": "a job that it has called\(name) cannot run again with it"
         case "step-indeterminate": "a step\(name) has begun and has no result"
-        case "undone": "its handler has undone its steps after a cancelled wait\(name)"
+        case "undone": "it has undone its steps"
         case "handled":
             "its handler has caught the failure of a step\(name), run other steps, and failed with that error"
         case "decided": "a person has cancelled it"
@@ -51,10 +51,9 @@ package struct RetryAdvice: Sendable {
         }
         let way: String
         switch reason {
-        case "decided", "dropped", "may-have-run", "caught": way = "retry it by name"
+        case "decided", "dropped", "may-have-run", "caught", "undone": way = "retry it by name"
         case "compensated": way = "retry its run with \(option("job")), and also name the jobs that it has undone"
-        case "undone": way = "retry it with \(option("wait")), and also name the steps that it has undone"
-        case "handled": way = "retry it with \(option("step")), and also name the steps that it has undone"
+        case "handled": way = "retry it with \(option("step")), and also name each step that the later steps took back"
         case "step-indeterminate": way = "retry it with \(option("step")), if that step had no effect"
         default: return nil
         }
@@ -66,7 +65,18 @@ package struct RetryAdvice: Sendable {
     /// - Parameter it: what to call the job.
     package func text(for job: JobIdentity, as it: String = "it") async throws -> String {
         guard let stopped = try await store.stoppedJob(job) else { return "" }
+        if let obstacle = StepObstacle(stopped) { return try await text(about: obstacle, of: job) }
         if stopped.isIndeterminate { return try await decision(about: job, as: it, steps: stopped.startedSteps) }
+        let retry = try await retryText(for: job, stopped, as: it)
+        guard stopped.undosOnGivingUp > 0 else { return retry }
+        let count = stopped.undosOnGivingUp
+        return JobExplainer.joined([
+            retry, "\(Format.steps(count)) \(count == 1 ? "is" : "are") not undone until you give \(it) up.",
+            command("To give it up: \(shell: "gaia job cancel \(job)")"),
+        ])
+    }
+
+    private func retryText(for job: JobIdentity, _ stopped: StoppedJob, as it: String) async throws -> String {
         if let step = try await stepToResolveAgain(of: job) {
             let cause = "The handler cannot read the result with which the step '\(step)' was resolved."
             guard namesCommands else { return "\(cause) Enter a valid one on the job's page." }
@@ -98,6 +108,12 @@ package struct RetryAdvice: Sendable {
                 next = "To run \(it) anyway: \(retry)"
             }
             if reason == "decided" { return "\(start), because that was a decision. \(next)" }
+        case ("handled", let step?):
+            let later = Format.list(stopped.laterSteps.map { "'\($0)'" })
+            let followed = stopped.laterSteps.isEmpty ? "" : "After that failure it has run \(later), which a retry keeps."
+            return JobExplainer.joined([
+                "A retry leaves \(it) alone, because \(Self.cause(reason, other: step)).", followed, next,
+            ])
         case ("run-cancelled", let name?):
             if let busy = try await busyJob(ofRun: name) {
                 return "Its run is cancelled. You can retry the run when \(busy) has ended."

@@ -5,21 +5,69 @@ import FleetStore
 extension JobExplainer {
     /// Nil if the job waits in no step.
     func stepWait(_ record: JobRecord, _ job: JobDiagnostics) async throws -> Verdict? {
-        let awaited = record.summary.steps.filter(\.isAwaited)
+        var awaited = record.summary.steps.filter(\.isAwaited)
+        // A group has nothing to add to the waits of its branches.
+        if awaited.contains(where: { !$0.isGroup }) { awaited.removeAll(where: \.isGroup) }
         guard let cause = job.stepWait, !awaited.isEmpty else { return nil }
         var sentences: [String] = []
-        for step in awaited.prefix(3) { sentences.append(try await sentence(about: step, of: record)) }
+        for step in awaited.prefix(3) { sentences.append(try await sentence(about: step, of: record, job)) }
         if awaited.count > 3, namesCommands {
             sentences.append("To see its other waits: \(shell: "gaia job steps \(record.identity)")")
         }
         if let pause = job.pause { sentences.append("\(Pauses.text(pause.scope)) is paused, so it cannot go on yet.") }
-        if try await store.leader()?.leads != true {
-            sentences.append("There is no leader to wake it: start gaia dispatcher")
-        }
+        sentences.append(try await leaderless())
         return (cause, Self.joined(sentences))
     }
 
-    private func sentence(about step: StepRecord, of record: JobRecord) async throws -> String {
+    /// For a job whose end is decided, and that waits for its children or runs its undos.
+    func windingDown(_ record: JobRecord, _ job: JobDiagnostics) async throws -> Verdict {
+        let end = record.endsAs ?? JobState.cancelled.rawValue
+        let undoes = job.isUndoing && record.outstandingUndos > 0
+        let work = undoes ? "it has undone \(Format.steps(record.outstandingUndos))" : "its children have ended"
+        let start = "It winds down, and ends as \(end) when \(work)."
+        let now: String
+        if job.state == .running, let owner = job.owner, owner.isOwner {
+            now =
+                owner.isNotStopping || !owner.isConnected
+                ? try await running(record.identity, job, on: owner).sentence : "Its undos run on \(owner.name)."
+        } else if let child = job.stoppingChild {
+            now = Self.joined([try await sentence("It waits for \(child), which", about: child), try await leaderless()])
+        } else if job.isWaitingInStep, !record.summary.steps.contains(where: \.isAwaited) {
+            let note = try await leaderless()
+            now = note.isEmpty ? "The leader goes on with it now." : note
+        } else {
+            now = try await waiting(record, job).sentence
+        }
+        return (end == JobState.cancelled.rawValue ? "cancelling" : "winding-down", Self.joined([start, now]))
+    }
+
+    /// What a job that has ended has undone. Empty if there is nothing.
+    func undone(_ record: JobRecord) -> String {
+        let names = record.summary.steps.filter(\.isUndone).map { "'\($0.name)'" }
+        if names.isEmpty { return "" }
+        let isWhole = record.summary.stepCount == record.summary.steps.count
+        return isWhole ? "It has undone \(Format.list(names))." : "It has undone steps such as \(names[0])."
+    }
+
+    /// The subject of a sentence. If a step has failed, its own attempts count, and not those of the job.
+    func nextAttempt(_ record: JobRecord, _ job: JobDiagnostics) -> String {
+        let name = errors(record).last?["step"]?.string
+        guard let step = record.summary.steps.first(where: { $0.state == "retrying" && $0.name == name }) else {
+            return "Its next attempt (\(Format.attempt(job.attempt + 1, of: job.attemptsMax)))"
+        }
+        let attempt = Format.attempt(step.failures + 1, of: step.attemptsMax ?? job.attemptsMax)
+        return "The next attempt of its step '\(step.name)' (\(attempt))"
+    }
+
+    private func leaderless() async throws -> String {
+        try await store.leader()?.leads == true ? "" : "There is no leader to wake it: start gaia dispatcher"
+    }
+
+    private func sentence(about step: StepRecord, of record: JobRecord, _ job: JobDiagnostics) async throws -> String {
+        if step.isGroup {
+            guard let child = job.stoppingChild else { return "It waits in '\(step.name)' for its branches." }
+            return try await sentence("It has stopped a branch of '\(step.name)', and waits for \(child), which", about: child)
+        }
         let until = step.until.map { " until \($0)" } ?? ""
         if let name = step.signal {
             if record.summary.signals.contains(where: { $0.name == name }) {
@@ -40,7 +88,11 @@ extension JobExplainer {
             return
                 "It sleeps in '\(step.name)'\(until)\(command("; to end the sleep: \(shell: "gaia job run-now \(record.identity)")", else: "."))"
         }
-        let start = "It waits in '\(step.name)' for \(child), which"
+        return try await sentence("It waits in '\(step.name)' for \(child), which", about: child)
+    }
+
+    /// Completes `start` with the state of a child.
+    private func sentence(_ start: String, about child: JobIdentity) async throws -> String {
         guard let called = try await store.diagnostics(of: child) else {
             return "\(start) is not in the ledger; enqueue it again, or cancel this job."
         }
@@ -58,7 +110,7 @@ extension JobExplainer {
         let steps = summary.steps.map { step in
             JobExplanation.Event(
                 at: step.finishedAt ?? step.startedAt,
-                what: "\(step.kind.rawValue) '\(step.name)' \(step.state)\(excerpt(step.output))")
+                what: "\(step.kind.rawValue) '\(step.name)' \(step.shownState)\(excerpt(step.output))")
         }
         let signals = summary.signals.map {
             JobExplanation.Event(at: $0.sentAt, what: "signal '\($0.name)' sent, not read\(excerpt($0.payload))")

@@ -136,6 +136,7 @@ struct DeadCommand: AsyncParsableCommand {
             commandName: "drop", abstract: "Remove a group or a key from the list.",
             discussion: """
                 Messages are deleted. Jobs stay in the ledger as discarded. Jobs that wait for them to succeed are cancelled. \
+                A job whose steps have undos runs those first. \
                 Exit status 66 if there is no such group or key.
                 """)
 
@@ -154,7 +155,13 @@ struct DeadCommand: AsyncParsableCommand {
                 let what =
                     found.jobs == 0 ? "delete \(Format.messages(count))" : "remove \(Format.jobs(count)) from the list"
                 let others = found.downstream == 0 ? "" : ", and cancel \(cancelled) downstream"
-                return Terminal.print("this would \(what)\(others); to do it, add --yes")
+                var undos = ""
+                if found.jobs > 0, let job = found.items.first?.identity,
+                    let text = try await loaded.perform(ShowJob(job))["outstanding_undos"]?.text, let steps = Int(text)
+                {
+                    undos = ", undo \(Format.steps(steps)) of \(job)"
+                }
+                return Terminal.print("this would \(what)\(undos)\(others); to do it, add --yes")
             }
             // With the subsystem in the target, the page of the job shows this change.
             let name = found.jobs == 1 ? found.items.first?.identity?.description : nil
@@ -163,6 +170,7 @@ struct DeadCommand: AsyncParsableCommand {
                 Terminal.print("\(Format.messages(dropped.messages)) deleted")
             } else {
                 report(dropped.jobs)
+                if let undoing = dropped.undoing { Terminal.print("the fleet now undoes the steps of \(Format.jobs(undoing))") }
             }
             if found.downstream > 0 { Terminal.print("the dispatcher cancels \(cancelled) downstream") }
         }
@@ -177,7 +185,7 @@ struct DeadCommand: AsyncParsableCommand {
                 counted.downstream == 0 ? "" : ", and cancel at least \(Format.jobs(counted.downstream)) downstream"
             guard yes else {
                 return Terminal.print(
-                    "this would remove \(Format.jobs(counted.jobs)) from the list\(others); to do it, add --yes")
+                    "this would remove \(Format.jobs(counted.jobs)) from the list\(others); steps that have an undo are undone; to do it, add --yes")
             }
             report(try await loaded.complete(counted, patience: .seconds(60)).changed)
         }

@@ -126,7 +126,8 @@ extension JobCommand {
         static let configuration = CommandConfiguration(
             commandName: "cancel", abstract: "Cancel a job.",
             discussion: """
-                A job that has not started never runs. A job that waits in a step runs once more, to undo its steps. \
+                A job that has not started never runs. A job with steps first stops its called children, and undoes its steps. \
+                A discarded job that has steps to undo is given up, and undoes them. \
                 For a running job, the task of its handler is cancelled; most handlers stop within \
                 a second. If you name the subsystem, you can also cancel a job that no worker has claimed yet: it ends when it is \
                 delivered. Exit status 66 if no job has this key, 65 if the job has already finished.
@@ -143,7 +144,7 @@ extension JobCommand {
             switch CancelAnswer(rawValue: try await loaded.perform(CancelJob(identity, reason: reason)).outcome) {
             case .requested:
                 Terminal.print(
-                    "\(identity) has been claimed; it is cancelled when its handler has stopped, or has undone its steps"
+                    "\(identity) ends when its handler and its children have stopped, and its steps are undone; see: \(shell: "gaia job explain \(identity)")"
                 )
             case .noted:
                 Terminal.print("\(identity) is not in the ledger yet; it will be cancelled when it is delivered")

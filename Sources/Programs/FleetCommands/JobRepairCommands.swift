@@ -50,10 +50,17 @@ extension JobCommand {
         @OptionGroup var job: JobArgument
         @Option(help: "Only the step with this name.")
         var step: String?
+        @Flag(help: "Print the job's payload and steps as JSON, to replay them against new code in a test.")
+        var record = false
         @OptionGroup var format: OutputFormat
+
+        func validate() throws {
+            if record, step != nil { throw ValidationError("a record has all steps; leave out --step") }
+        }
 
         func run() async throws {
             let loaded = try settings.load()
+            if record { return try await printRecord(of: job.find(loaded), loaded) }
             var request = ListSteps(try await job.find(loaded), name: step)
             var steps: [RawJSON] = []
             repeat {
@@ -65,6 +72,29 @@ extension JobCommand {
             if steps.isEmpty { return Terminal.print("the job has recorded no steps") }
             let lines = steps.map { JobView.line(ofStep: $0, resultMax: step == nil ? 100 : .max) }
             Terminal.print(lines.joined(separator: "\n"))
+        }
+
+        private func printRecord(of identity: JobIdentity, _ loaded: FleetConfiguration) async throws {
+            var request = ListSteps(identity, asRecord: true)
+            var steps = JSONWriter()
+            steps.beginObject()
+            repeat {
+                let answer = try await loaded.perform(request)
+                for member in answer.recorded?.members ?? [] { steps.member(named: member.name, json: member.value.text) }
+                request.after = answer.next
+            } while request.after != nil
+            steps.endObject()
+            let shown = try await loaded.perform(ShowJob(identity))
+            guard let type = shown["type"], let payload = shown["payload"] else {
+                throw ProcessFailure(.notFound, "retention has removed the payload of \(identity); choose another job")
+            }
+            let document = JSONWriter.object { json in
+                json.member("id", identity.description)
+                json.member("type", json: type.text)
+                json.member("payload", json: payload.text)
+                json.member("steps", json: steps.text)
+            }
+            Terminal.print(PrintableText(json: RawJSON(unchecked: document.text).indented))
         }
     }
 
@@ -110,23 +140,26 @@ extension JobCommand {
     struct Resolve: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "resolve",
-            abstract: "Resolve an indeterminate job or step: it was interrupted, and it is not safe to retry.",
+            abstract: "Resolve an indeterminate job or step: it was interrupted, its undo is stuck, or a deploy has skipped it.",
             discussion: """
                 First find out whether it took effect. Then choose:
                   --as succeeded   it did; --output sets its output
-                  --as discarded   it did not; do not run the job again
+                  --as discarded   it did not; do not run the job again, and undo its other steps
+                  --as skipped     go on without the step: it had no effect, needs no undo, or a deploy has removed it
                 To run it again, use 'gaia job retry'. With --step, the decision is about that step, and the job then goes on. \
                 If the handler cannot decode the step's output, resolve the step again with a valid one.
+                If you have undone a step by hand, use --step undo:NAME --as succeeded. If a job is stuck while it undoes its \
+                steps, --as discarded ends it without more undos.
                 Exit status 66 if no job has this key, 65 if the job or the step is not indeterminate.
                 """)
 
-        enum Decision: String, ExpressibleByArgument, CaseIterable { case succeeded, discarded }
+        enum Decision: String, ExpressibleByArgument, CaseIterable { case succeeded, discarded, skipped }
 
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var job: JobArgument
-        @Option(help: "The step that has begun and has no result.")
+        @Option(help: "The step that the decision is about, or undo:NAME for its undo.")
         var step: String?
-        @Option(name: .customLong("as"), help: "succeeded or discarded.")
+        @Option(name: .customLong("as"), help: "succeeded, discarded or skipped.")
         var decision: Decision
         @Option(help: "The output of a job or a step that succeeded, as JSON.")
         var output: String?
@@ -135,6 +168,7 @@ extension JobCommand {
 
         func validate() throws {
             if output != nil, decision != .succeeded { throw ValidationError("--output needs --as succeeded") }
+            if step == nil, decision == .skipped { throw ValidationError("--as skipped needs --step") }
         }
 
         func run() async throws {
@@ -146,12 +180,17 @@ extension JobCommand {
             let identity = try await job.find(loaded)
             let record = try await loaded.perform(
                 ResolveJob(identity, as: decision.rawValue, step: step, output: json, reason: reason))
-            guard let step else { return Terminal.print("\(identity): \(decision.rawValue)") }
-            let rest =
+            let see = "see: \(shell: "gaia job explain \(identity)")"
+            guard let step else {
+                let rest = record.endsAs != nil && JobState(rawValue: record.state)?.isFinal != true ? "; it winds down first, \(see)" : ""
+                return Terminal.print("\(identity): \(decision.rawValue)\(rest)")
+            }
+            let rest: String =
                 switch JobState(rawValue: record.state) {
                 case .cancelled: "the job is cancelled, as was requested earlier"
-                case .indeterminate: "now decide about the step '\(record.step ?? "")'"
-                default: "the job goes on"
+                case .discarded, .succeeded: "the job has ended as \(record.state)"
+                case .indeterminate: record.step.map { "now decide about the step '\($0)'" } ?? "the job needs another decision, \(see)"
+                default: record.endsAs == nil ? "the job goes on" : "the job goes on winding down"
                 }
             Terminal.print("\(identity), step '\(step)': \(decision.rawValue); \(rest)")
         }

@@ -18,15 +18,19 @@ package struct JobView {
     var identity: JobIdentity { JobIdentity(subsystem: self["subsystem"], key: self["key"]) }
 
     package var text: PrintableText {
-        let wait = members["wait"].map { ", \($0.plain); see: \(shell: "gaia job explain \(identity)")" } ?? ""
-        let attemptsMax = self["max_attempts"] == "0" ? "the type's default" : self["max_attempts"]
+        let doing: String? = members["ends_as"].map { "winds down to end as \($0.plain)" } ?? members["wait"]?.plain
+        let wait = doing.map { ", \($0); see: \(shell: "gaia job explain \(identity)")" } ?? ""
+        let attempt =
+            self["max_attempts"] == "0"
+            ? "\(self["attempt"]) of the type's default" : Format.attempt(Int(self["attempt"]) ?? 0, of: Int(self["max_attempts"]) ?? 0)
         var lines: [PrintableText] = [
             "\(identity)", "  type       \(self["type"])", "  state      \(self["state"])\(wait)",
-            "  attempt    \(self["attempt"]) of \(attemptsMax), token \(self["token"])",
+            "  attempt    \(attempt), token \(self["token"])",
         ]
         func add(_ name: String, _ value: String?) {
             if let value { lines.append(Terminal.field(name, value, width: 11)) }
         }
+        if let count = Int(self["outstanding_undos"]) { add("not undone", Format.steps(count)) }
         add("worker", members["worker"]?.plain)
         add("release", members["release"]?.plain)
         if let progress = members["progress"] {
@@ -95,7 +99,11 @@ package struct JobView {
         let target = (step["child"] ?? step["signal"]).map { $0.plain == field("name") ? "" : " (\($0.plain))" } ?? ""
         let end = step["finished_at"].map { " at \($0.plain)" } ?? step["until"].map { " until \($0.plain)" } ?? ""
         let result = value("output", of: step, max: resultMax)
-        return "\(field("started_at"))  \(field("kind")) '\(field("name"))'\(target) \(field("state"))\(end)\(result)"
+        let notes = StepRecord.notes(on: step).map { ", \($0)" }.joined()
+        // The time is that of the step's own end, and not that of its undo.
+        let shown = StepRecord.shownState(field("state"), isUndone: step["undone"] != nil, isSkipped: step["skipped"] != nil)
+        let state = "\(field("state"))\(end)\(shown == field("state") ? "" : ", then \(shown)")"
+        return "\(field("started_at"))  \(field("kind")) '\(field("name"))'\(target) \(state)\(notes)\(result)"
     }
 
     /// A member that can be cut short, after a colon.

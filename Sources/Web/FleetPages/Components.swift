@@ -10,8 +10,8 @@ package enum Tone: String {
         switch state {
         case "succeeded", "done": self = .good
         case "discarded", "failed", "dead-lettered": self = .bad
-        case "retrying", "indeterminate", "blocked", "timed-out", "too-large": self = .warning
-        case "running", "cancelling": self = .active
+        case "retrying", "indeterminate", "blocked", "timed-out", "too-large", "undone": self = .warning
+        case "running", "cancelling", "winding-down": self = .active
         default: self = .note
         }
     }

@@ -64,6 +64,11 @@ package struct UndecidedJob: Sendable, Equatable {
     package var blockedRun: String?
     /// Its steps that may have taken effect.
     package var startedSteps: [String] = []
+    /// The code of its last error, and the step that the error names.
+    package var code: String?
+    package var step: String?
+    /// Whether it has stopped while it undid its steps.
+    package var isWindingDown = false
 }
 
 /// A discarded job with its last error.

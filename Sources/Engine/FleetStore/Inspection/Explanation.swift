@@ -34,8 +34,13 @@ package struct JobDiagnostics: Sendable {
     package let isLate: Bool
     /// The key of the debounced job that ran in its place.
     package let replacedBy: String?
-    /// Whether it was cancelled while it waited in a step.
+    /// Whether it must undo its steps before it ends.
     package let isUndoing: Bool
+    /// Whether only the leader can make it due, or end it. That includes a job that winds down, and has no open wait.
+    package let isWaitingInStep: Bool
+    let stoppingChildName: String?
+    /// A called child that it has stopped, and that has not ended or needs a decision.
+    package var stoppingChild: JobIdentity? { stoppingChildName.flatMap { JobIdentity($0) } }
     /// Whether it has failed in a way that holds up its group.
     package let blocksGroup: Bool
     package let crashes: Int

@@ -24,6 +24,9 @@ package struct FleetOverview: Sendable, Equatable {
     /// Indeterminate jobs, and jobs whose upstream job has failed.
     package var indeterminateJobs = 0
     package var blockedJobs = 0
+    /// The indeterminate jobs that cannot undo a step, and those that a deploy has stopped.
+    package var undoStuckJobs = 0
+    package var deployStoppedJobs = 0
     /// Some jobs of each kind, the oldest first.
     package var undecided: [UndecidedJob] = []
     /// Live workers, including remote workers.

@@ -29,6 +29,8 @@ package struct FleetState: Sendable {
 package struct SubsystemTrouble: Sendable {
     package let subsystem: String
     package let indeterminateJobs: Int
+    /// Of those: the jobs that cannot undo a step, and the jobs that a deploy has stopped.
+    package let undoStuckJobs, deployStoppedJobs: Int
     package let discardedRatio, retriedRatio: Double
     package let lostWorkers, stuckHandlers: Int
 }

@@ -62,6 +62,10 @@ package struct JobRecord: Sendable {
     /// Retention has removed its payload, output, steps and log.
     package let areDetailsRemoved: Bool
     let hasStepsOrSignals: Bool
+    /// The state that it gets when its children have ended and its undos have run. Nil unless it winds down.
+    package let endsAs: String?
+    /// Its steps that have an undo, and are not undone. We count them only for a job that has failed or winds down.
+    package let outstandingUndos: Int
     package var summary = StepSummary()
     /// How much of it the caller sees. The rest is empty.
     package internal(set) var level = JobAccess.Level.whole

@@ -14,6 +14,8 @@ extension JobRecord {
         json.member("type", type)
         json.member("state", state)
         add("wait", wait)
+        add("ends_as", endsAs)
+        if outstandingUndos > 0 { json.member("outstanding_undos", outstandingUndos) }
         json.member("attempt", attempt)
         json.member("max_attempts", attemptsMax)
         json.member("token", token)

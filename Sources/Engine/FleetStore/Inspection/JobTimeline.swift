@@ -18,12 +18,13 @@ struct JobTimeline: Sendable {
         var number: Int
         var name: String
         var kind: String
+        /// As in ``StepRecord/shownState``.
         var state: String
         var token: Int64
         var began: Int64
         var ended: Int64?
 
-        /// Whether it is a sleep, or waits for a signal or another job.
+        /// Whether it is a sleep, or waits for a signal, another job or its branches.
         var isWait: Bool { kind != StepKind.step.rawValue }
     }
 
@@ -119,9 +120,9 @@ struct JobTimeline: Sendable {
 
     private var stepSpans: [TimeSpan?] {
         steps.map { (step: Step) -> TimeSpan? in
-            var kind: TimeSpan.Kind = step.state == "failed" ? .failed : .running
+            var kind: TimeSpan.Kind = step.state == "failed" || step.state == "retrying" ? .failed : .running
             if step.isWait { kind = .waiting }
-            let canGoOn = step.state == "waiting" || state == .running
+            let canGoOn = step.state == "waiting" || state == .running && step.state != "again"
             let ended: Int64 = step.ended ?? (canGoOn ? end : step.began)
             return Self.span(kind, name: step.name, step: step.number, state: step.state, from: step.began, to: ended)
         }

@@ -28,6 +28,14 @@ package struct StoppedJob: Sendable {
     package let objection, other: String?
     /// Its steps that have begun and have no result.
     package let startedSteps: [String]
+    /// The code of its last error, and the step that the error names.
+    package let code, step: String?
+    /// Whether its end is decided, and it has stopped on the way there.
+    package let isWindingDown: Bool
+    /// For a discarded job: the steps that are undone if somebody gives it up.
+    package let undosOnGivingUp: Int
+    /// For the objection `handled`: the first steps that the handler has run after the failure.
+    package let laterSteps: [String]
 }
 
 extension FleetStore {

@@ -37,10 +37,44 @@ package struct StepRecord: Sendable {
     package let child: JobIdentity?
     package let startedAt: String
     package let until, finishedAt: String?
-    /// For a failed call, the error of the child.
+    /// For a step that has failed, its error. For a group, the branch that goes on.
     package let output: StoredValue?
     /// Whether it has an output that the caller must not see.
     package let isOutputHidden: Bool
+    /// When its undo runs, as in ``StepUndo``. Nil if it has none.
+    package let undo: String?
+    package let isUndone, isSkipped: Bool
+    /// Whether a try without a result may have taken effect.
+    package let isInDoubt: Bool
+    /// How often its body has thrown, and how many attempts it has. Nil stands for those of its job.
+    package let failures: Int
+    package let attemptsMax: Int?
+    /// The step in whose body it runs.
+    package let within: String?
+
+    package var isGroup: Bool { kind == .all || kind == .first }
+
+    /// The ledger keeps the state of a step that was undone or skipped. For people, what happened last matters more.
+    package static func shownState(_ state: String, isUndone: Bool, isSkipped: Bool) -> String {
+        isUndone ? "undone" : isSkipped ? "skipped" : state
+    }
+
+    package var shownState: String { Self.shownState(state, isUndone: isUndone, isSkipped: isSkipped) }
+
+    /// What its state does not say, in a few words each.
+    ///
+    /// - Parameter step: its ``document``.
+    package static func notes(on step: RawJSON) -> [String] {
+        var notes: [String] = []
+        if let outer = step["within"]?.string { notes.append("in '\(outer)'") }
+        if let failures = step["failures"]?.text {
+            let limit = step["max_attempts"].map { " of \($0.text)" } ?? ""
+            notes.append("\(failures)\(limit) \(failures == "1" && limit.isEmpty ? "attempt" : "attempts") failed")
+        }
+        if step["in_doubt"] != nil { notes.append("in doubt") }
+        if step["undo"] != nil, step["undone"] == nil, step["skipped"] == nil { notes.append("has an undo") }
+        return notes
+    }
 
     /// It must not be repeated, has begun, and has no result.
     package var isStarted: Bool { state == "started" }
@@ -54,6 +88,8 @@ package struct StepRecord: Sendable {
         let source = row.childType.map { access.level(of: $0, subject: row.childSubject) }
         output = StoredValue(row.value, bytes: row.bytes, min(job.level, source ?? .whole))
         isOutputHidden = output == nil && row.bytes != nil
+        (undo, isUndone, isSkipped, isInDoubt) = (row.undo, row.isUndone, row.isSkipped, row.isInDoubt)
+        (failures, attemptsMax, within) = (row.failures, row.attemptsMax, row.within)
     }
 
     /// A JSON object.
@@ -70,6 +106,13 @@ package struct StepRecord: Sendable {
             if let finishedAt { json.member("finished_at", finishedAt) }
             output?.write(as: "output", to: &json)
             if isOutputHidden { json.member("output_hidden", json: "true") }
+            if let undo { json.member("undo", undo) }
+            if isUndone { json.member("undone", json: "true") }
+            if isSkipped { json.member("skipped", json: "true") }
+            if isInDoubt { json.member("in_doubt", json: "true") }
+            if failures > 0 { json.member("failures", failures) }
+            if let attemptsMax { json.member("max_attempts", attemptsMax) }
+            if let within { json.member("within", within) }
         }.text
     }
 }
@@ -145,5 +188,30 @@ extension FleetStore {
         let steps = try rows.map { try StepRecord($0, of: job, for: access) }
         let left = Int(rows.first?.total ?? 0)
         return (steps, left > steps.count ? steps.last?.number : nil)
+    }
+
+    /// One page of a job's steps as a worker gets them, for a replay in a test. The caller must be allowed to see the whole job.
+    ///
+    /// - Returns: a JSON object with a member for each step, and the value of `after` for the next page. `unreadableType` is the
+    ///   type of a called job whose output the caller must not see. Do not show the page then.
+    package func replaySteps(of job: JobRecord, for access: JobAccess, after: Int) async throws
+        -> (steps: String, next: Int?, unreadableType: String?)
+    {
+        let rows = try await pool.execute(
+            SQL.replayPage(key: job.key, subsystem: job.subsystem, after: Int64(after), bytesMax: 1 << 20, atMost: 500))
+        let unreadable = rows.first { row in
+            guard let type = row.childType else { return false }
+            return access.level(of: type, subject: row.childSubject) < .whole
+        }
+        let steps = JSONWriter.object { json in
+            for row in rows { json.member(named: row.name, json: row.document) }
+        }
+        let left = Int(rows.first?.total ?? 0)
+        return (steps.text, left > rows.count ? rows.last?.number : nil, unreadable?.childType)
+    }
+
+    /// How many of these jobs have steps to undo.
+    package func countWithUndos(_ jobs: [JobIdentity]) async throws -> Int {
+        try await pool.execute(SQL.jobsWithUndos(subsystems: jobs.map(\.subsystem), keys: jobs.map(\.key)))
     }
 }

@@ -53,7 +53,13 @@ extension DashboardPages {
         let undecodable = try await RetryAdvice(store: store, namesCommands: false)
             .stepToResolveAgain(of: record.identity)
         let repair: HTML = isOperator ? "\(with: undecodable, { resultForm(record, step: $0) })" : ""
-        let controls = buttons(job, record, suggestsRetry: undecodable == nil)
+        var obstacle: StepObstacle?
+        if job.state == .indeterminate, let stopped = try await store.stoppedJob(record.identity) {
+            obstacle = StepObstacle(stopped)
+        }
+        let decision: HTML = obstacle.map { resolver(record, at: $0) } ?? resolver(record)
+        // The choices for an obstacle have the retry, if that helps.
+        let controls: HTML = obstacle == nil ? buttons(job, record, suggestsRetry: undecodable == nil) : skipButton(job, record)
         let canCopy = isOperator && job.state.isFinal && record.level == .whole && !record.areDetailsRemoved
         let copy: HTML = "<a class='button' href='\(address("/enqueue", ["copy": self["id"]]))'>Run again as a copy</a>"
         let bars = try await timeline(of: record)
@@ -72,9 +78,9 @@ extension DashboardPages {
         return WebPage(
             title: PrintableText.escaped(record.identity.key), menu: "/jobs", refresh: isSettled || isLarge ? 10 : 1,
             content: """
-                <header><h1>\(record.identity.key, max: 1_200) \(HTML.state(record.wait ?? record.state))</h1><div>\(if: canCopy, copy)\(controls)</div></header>
+                <header><h1>\(record.identity.key, max: 1_200) \(HTML.state(record.shownState))</h1><div>\(if: canCopy, copy)\(controls)</div></header>
                 <p id='explanation'>\(explanation.sentence, max: 3_000)</p>
-                \(if: job.state == .indeterminate && isOperator, resolver(record))\(repair)
+                \(if: job.state == .indeterminate && isOperator, decision)\(repair)
                 \(bars)\(for: added, { $0 })\(if: canRetry, repeatForm(record))\(unreadSignals(of: record))
                 \(signals)\(log)\(for: tree.parts, { HTML.section($0.title, .tree($0.lines)) })
                 <div class='columns'><div>\(HTML.section("Events", events(explanation)))</div>
@@ -122,7 +128,7 @@ extension DashboardPages {
         }
         let facts: [(name: String, value: HTML?)] = [
             ("Type", "\(HTML.link(toType: record.type))"), ("Subject", record.level < .masked ? .concealed : subject),
-            ("Attempt", text(record.attemptsMax > 0 ? "\(record.attempt) of \(record.attemptsMax)" : nil)),
+            ("Attempt", text(record.attemptsMax > 0 ? Format.attempt(record.attempt, of: record.attemptsMax) : nil)),
             ("Worker", worker), ("Release", text(record.release)),
             ("Priority", text(record.priority == 0 ? nil : String(record.priority))),
             ("Group", text(record.group?.name)), ("Replaced by", replacement),
@@ -151,11 +157,16 @@ extension DashboardPages {
     private func version(_ record: JobRecord) -> [String: String] { ["id": self["id"], "token": String(record.token)] }
     private var seenToken: Int64 { Int64(self["token"]) ?? -1 }
 
+    private func skipButton(_ job: JobDiagnostics, _ record: JobRecord) -> HTML {
+        job.place?.state == .blocked ? button("Skip", "skip", version(record)) : ""
+    }
+
     private func buttons(_ job: JobDiagnostics, _ record: JobRecord, suggestsRetry: Bool) -> HTML {
         let id = version(record)
-        let skip: HTML = job.place?.state == .blocked ? button("Skip", "skip", id) : ""
+        let skip = skipButton(job, record)
         if job.state == .discarded {
-            return "\(skip)\(button("Drop", "drop", id))\(button("Retry", "retry", id, isPrimary: suggestsRetry))"
+            let drop = button(record.outstandingUndos > 0 ? "Undo and drop" : "Drop", "drop", id)
+            return "\(skip)\(drop)\(button("Retry", "retry", id, isPrimary: suggestsRetry))"
         }
         if job.state == .cancelled || job.state == .indeterminate {
             let started = record.summary.steps.filter(\.isStarted).map(\.name).joined(separator: "/")
@@ -167,7 +178,8 @@ extension DashboardPages {
             job.stepWait == nil
             ? job.wait ?? .zero > .zero
             : record.summary.steps.contains { $0.isAwaited && $0.kind == .sleep }
-        return "\(button("Cancel job", "cancel", id))\(if: waits, button("Run now", "run now", id, isPrimary: true))"
+        // A job that winds down cannot be cancelled any further.
+        return "\(if: record.endsAs == nil, button("Cancel job", "cancel", id))\(if: waits, button("Run now", "run now", id, isPrimary: true))"
     }
 
     private func editor(_ record: JobRecord) -> HTML {
@@ -204,6 +216,14 @@ extension DashboardPages {
             "Resolve",
             "<div class='filters'>\(button("Resolve", "resolve", version(record), isPrimary: true, inputs: inputs))</div>"
         )
+    }
+
+    private func resolver(_ record: JobRecord, at obstacle: StepObstacle) -> HTML {
+        let forms = obstacle.choices(for: version(record)).map { (choice: Decision.Choice) -> HTML in
+            let input: HTML? = choice.input.map { "<label>\($0.label)<input name='\($0.name)'></label>" }
+            return button(choice.title, choice.verb, choice.fields, inputs: input ?? "")
+        }
+        return .section("Resolve", "<div class='filters'>\(for: forms, { $0 })</div>")
     }
 
     /// Replaces a result that the handler cannot decode.
@@ -243,14 +263,20 @@ extension DashboardPages {
     func resolve() throws -> Action {
         let (job, decision) = (try identity(), self["decision"])
         let output = try self["output"].isEmpty ? nil : Self.json(self["output"], "The result")
-        guard ["succeeded", "discarded"].contains(decision) else {
+        guard ["succeeded", "discarded", "skipped"].contains(decision) else {
             throw PageError("Choose what happened to the job.")
         }
         let step = decision == "discarded" ? nil : fields["step"]
         var question = "Mark \(step == nil ? "this job" : "this step") as \(decision)?"
-        if decision == "discarded" {
+        if decision == "discarded", fields["undoing"] != nil {
+            question = "End this job without its remaining undos?\nThe effects of those steps stay."
+        } else if decision == "discarded" {
             question +=
-                "\nDo this only if it had no effect. Its group goes on, and jobs that need it to succeed are cancelled."
+                "\nDo this only if it had no effect. Its group goes on, and jobs that need it to succeed are cancelled. Steps that have an undo are undone."
+        } else if decision == "skipped" {
+            question += "\nThe job goes on without it, and never undoes it. If a deploy has only renamed it, its effect happens again."
+        } else if let undone = step.flatMap({ StepUndo.step(undoneBy: $0) }) {
+            question = "Is the step '\(undone)' undone?\nThe fleet then does not run its undo, and goes on with the others."
         } else if output == nil {
             question +=
                 step == nil
@@ -267,10 +293,11 @@ extension DashboardPages {
         return Action(
             target: job.description,
             question:
-                "Remove this job from the failures? It stays in the ledger as discarded. Jobs that it blocks are cancelled."
+                "Remove this job from the failures? It stays in the ledger as discarded. Jobs that it blocks are cancelled. Steps that have an undo are undone."
         ) {
-            try await store.dropDiscarded([job]) > 0
-                ? "The job was removed from the failures." : "The job was no longer among the failures."
+            let undoes = try await store.countWithUndos([job]) > 0
+            return try await store.dropDiscarded([job]) > 0
+                ? "The job was removed from the failures.\(undoes ? " It now undoes its steps." : "")" : "The job was no longer among the failures."
         }
     }
 }

@@ -5,6 +5,14 @@ import FleetPages
 import FleetStatus
 import FleetStore
 
+extension JobRecord {
+    /// Its state, or what it does in that state.
+    var shownState: String {
+        guard let endsAs, state != JobState.indeterminate.rawValue else { return wait ?? state }
+        return endsAs == JobState.cancelled.rawValue ? "cancelling" : "winding-down"
+    }
+}
+
 /// The timeline and the signals on the page of a job.
 extension DashboardPages {
     private static let stepsPerPage = 25
@@ -28,9 +36,10 @@ extension DashboardPages {
                 let state: HTML = span.kind == .failed ? .badge(span.state, .bad) : .state(span.state)
                 return TimelineTable.Row(name: "\(name, max: 200)", state: state, lanes: [[span]], depth: 1)
             }
-            let details: HTML = "\(step.kind.rawValue) \(target(of: step)) \(end(of: step))\(result(of: step))"
+            let notes = StepRecord.notes(on: RawJSON(unchecked: step.document)).map { "· \($0) " }.joined()
+            let details: HTML = "\(step.kind.rawValue) \(target(of: step)) \(notes, max: 300)\(end(of: step))\(result(of: step))"
             return TimelineTable.Row(
-                name: "\(name, max: 200) <small>\(details)</small>", state: .state(step.state), lanes: [[span]],
+                name: "\(name, max: 200) <small>\(details)</small>", state: .state(step.shownState), lanes: [[span]],
                 depth: 1)
         }
         // Steps must not paint over a failed attempt.
@@ -38,7 +47,7 @@ extension DashboardPages {
         let lane = spans.filter { (span: TimeSpan) -> Bool in
             span.kind != .running || !failed.contains { $0.start <= span.start && span.start < $0.end }
         }
-        let whole = TimelineTable.Row(name: "Whole job", state: .state(record.wait ?? record.state), lanes: [lane])
+        let whole = TimelineTable.Row(name: "Whole job", state: .state(record.shownState), lanes: [lane])
         let link: HTML? = next.map { after in
             let target = address("/job", ["id": self["id"], "steps": String(after)])
             return """
@@ -49,7 +58,7 @@ extension DashboardPages {
     }
 
     private func end(of step: StepRecord) -> HTML {
-        guard step.finishedAt == nil, let until = step.until else { return "" }
+        guard step.state == "waiting", let until = step.until else { return "" }
         return "\(step.signal == nil ? "ends" : "times out") \(HTML.time(until))"
     }
 

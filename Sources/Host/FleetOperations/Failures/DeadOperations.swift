@@ -227,11 +227,15 @@ package struct RetryMessages: ChangingOperation {
 }
 
 package struct DropDead: ChangingOperation {
-    package struct Answer: Codable, Sendable { package let jobs, messages: Int }
+    package struct Answer: Codable, Sendable {
+        package let jobs, messages: Int
+        /// How many of the jobs undo their steps now. Nil if none does.
+        package var undoing: Int?
+    }
 
     package static let endpoint = Endpoint(
         .post, "/v1/dead/drop", needs: .grant(.operate), .admin,
-        "Delete messages, or drop the discarded jobs with a key. For a group of jobs, use a bulk action.",
+        "Delete messages, or drop the discarded jobs with a key. `undoing` counts the jobs that first undo their steps. For a group of jobs, use a bulk action.",
         members: ["target": .deadTarget, "limit": .integer("The most jobs or messages.", in: 1...Int.max)],
         errors: [404])
     let target: String
@@ -252,7 +256,9 @@ package struct DropDead: ChangingOperation {
         let jobs = try await target.findJobs(context.store, atMost: min(limit, DeadTarget.itemsMax)).map(\.identity)
         if !jobs.isEmpty {
             try await context.beginTaking()
-            return Answer(jobs: try await context.store.dropDiscarded(jobs), messages: 0)
+            let undoing = try await context.store.countWithUndos(jobs)
+            let dropped = try await context.store.dropDiscarded(jobs)
+            return Answer(jobs: dropped, messages: 0, undoing: undoing > 0 ? undoing : nil)
         }
         return try await context.withMessages { found, broker in
             let messages = try target.findMessages(in: found, atMost: limit).map(\.message)

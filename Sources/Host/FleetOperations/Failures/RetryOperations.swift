@@ -54,7 +54,7 @@ extension RetryPlan.Line {
         case .run where line.isStep:
             text = "Goes on with: \(what), which \(line.count == 1 ? "has" : "have") no result yet."
         case .run where reason == "undoing":
-            text = "Goes on undoing its steps: \(what). It was cancelled, and will end as cancelled."
+            text = "Goes on undoing its steps: \(what). It still ends as was decided."
         case .run: text = "Runs again: \(what)\(reason.isEmpty ? "" : ", although \(cause)")."
         case .repeat:
             let keys = line.isStep && reason != "started" ? " A repeated step gets a new idempotency key." : ""
@@ -133,7 +133,7 @@ package struct PlanJobRetry: FleetOperation {
         "payload": .object("A new payload."),
         "patch": .object("Instead of `payload`: members that replace those of the payload."),
         "repeat": .array(
-            of: .string(length: 1...200, pattern: #"^[^\u0000-\u001f\u007f/]+$"#),
+            of: .string(length: 1...205, pattern: #"^[^\u0000-\u001f\u007f/]+$"#),
             "Steps that run again, each with a new idempotency key. If a name does not fit, the answer is 409.",
             count: 0...repeatsMax),
         "token": .integer(
@@ -181,7 +181,7 @@ package struct PlanJobRetry: FleetOperation {
             let reason = lines.first { !$0.isStep && $0.action == .leave }?.reason ?? record.state
             plan.refusal = "\(record.identity) cannot be retried, because \(RetryAdvice.cause(reason, other: nil))"
         } else if changed != nil {
-            plan.notes = ["With a changed payload, the job and the steps that still run get new idempotency keys."]
+            plan.notes = ["With a changed payload, only what was refused for good gets a new idempotency key."]
         }
         return (record, changed, plan)
     }

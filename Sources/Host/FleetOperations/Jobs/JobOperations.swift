@@ -79,19 +79,22 @@ package struct ChangedJob: Codable, Sendable {
     package let subsystem, key, state: String
     /// Its first step that is `started`, and so must be resolved next.
     package let step: String?
+    /// Its final state, if it winds down.
+    package let endsAs: String?
 
     /// - Parameter record: the job before the change.
     init(_ record: JobRecord, in context: OperationContext) async throws {
         let job = try await context.job(record.identity.subsystem, record.identity.key).record ?? record
         (subsystem, key, state) = (job.identity.subsystem, job.identity.key, job.state)
         step = job.summary.steps.first(where: \.isStarted)?.name
+        endsAs = job.endsAs
     }
 }
 
 extension JSONSchema {
     static let changedJob = JSONSchema.of(
         ChangedJob.self,
-        ["state": .jobState, "step": "The first step that is `started`, and so must be resolved next."]
+        ["state": .jobState, "step": "The first step that is `started`, and so must be resolved next.", "ends_as": "Its final state, if it winds down."]
     ).named("ChangedJob")
 }
 
@@ -179,12 +182,12 @@ package struct CancelJob: ChangingOperation {
 
     package static let endpoint = Endpoint(
         .delete, "/v1/jobs/{subsystem}/{key}", needs: .scoped("cancel"), .jobs,
-        "Cancel a job. A waiting job will not run. The handler of a running job is cancelled. A job that waits in a step runs once more, to undo its steps. A job that is not known yet is cancelled when it arrives. The record stays, with the state `cancelled`.",
+        "Cancel a job. A waiting job will not run. The handler of a running job is cancelled. A job with steps first waits for its called children, and undoes its steps. A discarded job that has steps to undo is given up. A job that is not known yet is cancelled when it arrives. The record stays, with the state `cancelled`.",
         id: "cancel", members: ["reason": .text("The reason. It is part of the job's result.", length: 0...500)],
         returns: .of(Answer.self, ["outcome": .choice(["cancelled", "noted", "requested"])]).named("Cancellation"),
         statuses: [
             200: "`cancelled`: the job will not run. `noted`: the job is not known yet.",
-            202: "`requested`: its handler is being cancelled, or runs once more to undo its steps.",
+            202: "`requested`: its handler is being cancelled, or the job winds down: it stops its children and undoes its steps.",
         ], errors: [404, 409])
     /// The ledger stores at most this many characters.
     private static let reasonMax = 500
@@ -222,6 +225,10 @@ package struct CancelJob: ChangingOperation {
         let job = try await context.job(subsystem, key).identity
         let answer = try await context.store.cancel(job, reason: reason ?? "cancelled over HTTP")
         guard answer != .finished else {
+            if try await context.store.stoppedJob(job)?.isIndeterminate == true {
+                throw Problem.wrongState(
+                    "\(job) has already finished as indeterminate; to decide about it, see: \(shell: "gaia job explain \(job)")")
+            }
             throw Problem.wrongState("\(job) has already finished; to see its result: \(shell: "gaia job show \(job)")")
         }
         if answer == .noted, let caller = context.caller { context.unfinished?.add(job, for: caller) }
@@ -230,7 +237,7 @@ package struct CancelJob: ChangingOperation {
 
     package func outcome(of answer: Answer) -> String? {
         answer.outcome == CancelAnswer.requested.rawValue
-            ? "The job is cancelled when its handler has stopped, or has undone its steps." : "The job was cancelled."
+            ? "The job ends when its handler and its children have stopped, and its steps are undone." : "The job was cancelled."
     }
 
     package func response(_ answer: Answer) throws -> Response {

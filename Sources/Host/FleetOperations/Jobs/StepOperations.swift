@@ -26,22 +26,32 @@ package struct ListSteps: FleetOperation {
         package let steps: [RawJSON]
         /// The value of `after` for the next page. Nil after the last one.
         package let next: Int?
+        /// With `record`: the steps of this page by name. `steps` is empty then.
+        package var recorded: RawJSON?
     }
 
     package static let endpoint = Endpoint(
         .get, "/v1/jobs/{subsystem}/{key}/steps", needs: .scoped("read", "view"), .control,
         "List the steps of a job, with their whole results. A page has at most 500 steps, and ends after about 1 MB of results.",
         members: [
-            "name": .string("Only the step with this name.", length: 1...200, pattern: #"^[^\u0000-\u001f\u007f/]+$"#),
+            "name": .string("Only the step with this name.", length: 1...205, pattern: #"^[^\u0000-\u001f\u007f/]+$"#),
             "after": .integer("The `next` of the last page.", in: 0...Int(Int32.max)),
-        ], notes: ["steps": .array(of: .step)], statuses: [410: "`details_removed`: retention has removed them."],
+            "record": .boolean(
+                "Return the steps in `recorded`, for a replay in a test. You need `read:TYPE` for the job and for the jobs that it has called."),
+        ],
+        notes: [
+            "steps": .array(of: .step),
+            "recorded": .object("With `record`: the steps by name, as in the claim of a pull worker. `steps` is empty then."),
+        ], statuses: [410: "`details_removed`: retention has removed them."],
         errors: [404])
     let subsystem, key: String
     let name: String?
     package var after: Int?
+    let record: Bool?
 
-    package init(_ job: JobIdentity, name: String? = nil) {
+    package init(_ job: JobIdentity, name: String? = nil, asRecord: Bool = false) {
         (subsystem, key, self.name) = (job.subsystem, job.key, name)
+        record = asRecord ? true : nil
     }
 
     package func check(in context: OperationContext) throws {
@@ -54,6 +64,7 @@ package struct ListSteps: FleetOperation {
         let record = try await context.existingJob(subsystem, key)
         try context.require(.outline, of: record)
         try record.requireDetails()
+        if self.record == true { return try await replayPage(of: record, in: context) }
         let page = try await context.store.steps(of: record, for: context.access, named: name, after: after ?? 0)
         if let name, page.steps.isEmpty {
             throw Problem(
@@ -62,16 +73,27 @@ package struct ListSteps: FleetOperation {
         }
         return Answer(steps: page.steps.map { RawJSON(unchecked: $0.document) }, next: page.next)
     }
+
+    /// A replay with masked or missing results would test something else, so we return all or nothing.
+    private func replayPage(of job: JobRecord, in context: OperationContext) async throws -> Answer {
+        guard name == nil else { throw Problem.badRequest("a record has all steps; leave out 'name'") }
+        try context.require(.whole, of: job)
+        let page = try await context.store.replaySteps(of: job, for: context.access, after: after ?? 0)
+        if let type = page.unreadableType, let caller = context.caller {
+            throw caller.missing([Grant("read", type).description])
+        }
+        return Answer(steps: [], next: page.next, recorded: RawJSON(unchecked: page.steps))
+    }
 }
 
 /// An operator's decision about an indeterminate job, or about one of its steps.
 package struct ResolveJob: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/jobs/{subsystem}/{key}/resolve", needs: .grant(.operate), .control,
-        "Decide about an indeterminate job or step. While a step is `started`, name it, or discard the job. The job goes on when no such step is left. If it had no effect, retry the job instead.",
+        "Decide about an indeterminate job or step. While a step is `started`, name it, or discard the job. The job goes on when no such step is left. If it had no effect, retry the job instead. `skipped` lets the job go on without a step: it needs no undo, has had no effect, or was removed by a deploy. The step `undo:NAME` with `succeeded` says that NAME was undone by hand. `discarded` ends a job that is stuck while it winds down, without more undos.",
         id: "resolve",
         members: [
-            "decision": .choice(["succeeded", "discarded"]), "step": "The step that the decision is about.",
+            "decision": .choice(["succeeded", "discarded", "skipped"]), "step": "The step that the decision is about.",
             "output": "Only for `succeeded`: the result of the job or the step.",
             "reason": "How you found out. It is kept with the job's errors.",
             "token": .integer(
@@ -83,7 +105,7 @@ package struct ResolveJob: ChangingOperation {
     let token: Int64?
 
     /// - Parameters:
-    ///   - decision: `succeeded` or `discarded`.
+    ///   - decision: `succeeded`, `discarded`, or for a step `skipped`.
     ///   - token: the job's fencing token. If the job has run since, nothing happens.
     package init(
         _ job: JobIdentity, as decision: String, step: String?, output: RawJSON?, reason: String, token: Int64? = nil
@@ -120,12 +142,17 @@ package struct ResolveJob: ChangingOperation {
         case "discarded":
             guard output == nil else { throw invalid("an output needs the decision succeeded; leave it out") }
             return .discarded
-        default: throw invalid("the decision must be succeeded or discarded; to run the job again, retry it")
+        case "skipped":
+            guard output == nil else { throw invalid("an output needs the decision succeeded; leave it out") }
+            guard step != nil else { throw invalid("only a step can be skipped; name it") }
+            return .skipped
+        default: throw invalid("the decision must be succeeded, discarded or skipped; to run the job again, retry it")
         }
     }
 
-    package func outcome(of _: ChangedJob) -> String? {
-        "\(step == nil ? "The job" : "A step") was resolved: \(decision)."
+    package func outcome(of job: ChangedJob) -> String? {
+        let rest = job.endsAs != nil && job.state != JobState.indeterminate.rawValue ? " The job winds down." : ""
+        return "\(step == nil ? "The job" : "A step") was resolved: \(decision).\(rest)"
     }
 }
 

@@ -1,0 +1,151 @@
+import FleetModel
+import FleetStore
+
+/// Why a job with steps waits for an operator, and the decisions that fit. `gaia job explain`, the alarms and the job's page all ask
+/// this type, so they offer the same.
+package enum StepObstacle: Sendable, Equatable {
+    /// The undo of this step has failed for good.
+    case undoFailed(String)
+    /// The replay has not declared the undo of this step.
+    case undoMissed(String)
+    /// This at-most-once undo has begun, and has no result. The name is that of the step that it takes back.
+    case undoUnfinished(String)
+    /// The job winds down, and this step may have taken effect.
+    case inDoubt(String)
+    /// The handler came to a new step, and had not reached this one.
+    case skipped(String)
+
+    /// Nil if the job was only interrupted.
+    ///
+    /// - Parameters:
+    ///   - code: that of the indeterminate job's last error, as is `step`.
+    ///   - startedSteps: its at-most-once steps without a result. The ledger takes no other decision before those.
+    package init?(code: String?, step: String?, startedSteps: [String], isWindingDown: Bool) {
+        if let started = startedSteps.first {
+            guard isWindingDown else { return nil }
+            if let undone = StepUndo.step(undoneBy: started) {
+                self = .undoUnfinished(undone)
+            } else {
+                self = .inDoubt(started)
+            }
+            return
+        }
+        guard let code, let step else { return nil }
+        let name = StepUndo.step(undoneBy: step) ?? step
+        switch code {
+        case "undo.failed" where isWindingDown: self = .undoFailed(name)
+        case "undo.missed" where isWindingDown: self = .undoMissed(name)
+        case "undo.unknown" where isWindingDown: self = .inDoubt(name)
+        case "step.skipped": self = .skipped(step)
+        default: return nil
+        }
+    }
+
+    /// Nil also if the job is not indeterminate.
+    package init?(_ job: StoppedJob) {
+        guard job.isIndeterminate else { return nil }
+        self.init(code: job.code, step: job.step, startedSteps: job.startedSteps, isWindingDown: job.isWindingDown)
+    }
+
+    /// A clause, without a period.
+    package var text: String {
+        switch self {
+        case .undoFailed(let step): "the undo of its step '\(step)' has failed"
+        case .undoMissed(let step): "its handler no longer declares the undo of its step '\(step)'"
+        case .undoUnfinished(let step): "the undo of its step '\(step)' has begun, and has no result"
+        case .inDoubt(let step): "its step '\(step)' may have taken effect"
+        case .skipped(let step): "its handler has skipped the recorded step '\(step)'"
+        }
+    }
+
+    /// The buttons of a page.
+    ///
+    /// - Parameter job: the fields that name the job.
+    package func choices(for job: [String: String]) -> [Decision.Choice] {
+        func resolve(_ title: String, _ step: String, _ decision: String, input: Decision.Input? = nil)
+            -> Decision.Choice
+        {
+            Decision.Choice(title, "resolve", job.merging(["step": step, "decision": decision]) { $1 }, input: input)
+        }
+        let giveUp = Decision.Choice(
+            "Stop undoing", "resolve", job.merging(["decision": "discarded", "undoing": "true"]) { $1 })
+        switch self {
+        case .undoFailed(let step), .undoMissed(let step):
+            return [
+                Decision.Choice("Try the undo again", "retry", job),
+                resolve("Undone by hand", StepUndo.prefix + step, "succeeded"),
+                resolve("Needs no undo", step, "skipped"), giveUp,
+            ]
+        case .undoUnfinished(let step):
+            let undo = StepUndo.prefix + step
+            return [
+                resolve("The undo took effect", undo, "succeeded"),
+                Decision.Choice("Try the undo again", "retry", job.merging(["repeat": undo]) { $1 }), giveUp,
+            ]
+        case .inDoubt(let step):
+            return [
+                resolve("It took effect", step, "succeeded", input: Decision.Input.result),
+                resolve("It had no effect", step, "skipped"), giveUp,
+            ]
+        case .skipped(let step):
+            return [
+                Decision.Choice("Retry with the present code", "retry", job),
+                resolve("Go on without the step", step, "skipped"),
+                Decision.Choice("Discard", "resolve", job.merging(["decision": "discarded"]) { $1 }),
+            ]
+        }
+    }
+}
+
+extension RetryAdvice {
+    /// What an operator can do about the obstacle. It ends with a period, unless it ends with a command.
+    func text(about obstacle: StepObstacle, of job: JobIdentity) async throws -> String {
+        func resolve(_ step: String, as decision: String) -> String {
+            "\(shell: "gaia job resolve \(job) --step \(step) --as \(decision)")"
+        }
+        let first: String
+        var options: [String?]
+        switch obstacle {
+        case .undoFailed(let step), .undoMissed(let step):
+            first =
+                obstacle == .undoFailed(step)
+                ? "Fix the cause and retry the job, or undo the step by hand."
+                : "Deploy code that declares that undo and retry the job, or undo the step by hand."
+            options = [
+                try await retryCommand(job).map { "To try again: \($0)" },
+                "If you have undone it by hand: \(resolve(StepUndo.prefix + step, as: "succeeded"))",
+                "If it needs no undo: \(resolve(step, as: "skipped"))",
+            ]
+        case .undoUnfinished(let step):
+            let undo = StepUndo.prefix + step
+            first = "Find out whether the undo took effect."
+            options = [
+                "If it did: \(resolve(undo, as: "succeeded"))",
+                try await retryCommand(job, repeating: [undo]).map { "If it did not: \($0)" },
+            ]
+        case .inDoubt(let step):
+            first = "Find out whether the step '\(step)' took effect."
+            options = [
+                "If an undo uses its result, you need that for --output.",
+                "If it took effect: \(resolve(step, as: "succeeded"))",
+                "If it did not: \(resolve(step, as: "skipped"))",
+            ]
+        case .skipped(let step):
+            first = "Declare in the handler what the deploy has changed, or deploy the old code again."
+            options = [
+                try await retryCommand(job).map { "Then: \($0)" },
+                "If the step is gone for good, and has not only been renamed: \(resolve(step, as: "skipped"))",
+            ]
+        }
+        if !namesCommands { options = [] }
+        return JobExplainer.joined([first] + options.compactMap { $0 })
+    }
+
+    /// Nil if that retry would be refused.
+    func retryCommand(_ job: JobIdentity, repeating steps: [String] = []) async throws -> String? {
+        let plan = try await store.retryPlan(job, repeating: steps)
+        guard plan.runsJobs else { return nil }
+        let repeats = steps.map { " \(shell: "--repeat \($0)")" }.joined()
+        return "\(shell: "gaia job retry \(job)")\(repeats)\(plan.repeatsEffects || !steps.isEmpty ? " --yes" : "")"
+    }
+}
