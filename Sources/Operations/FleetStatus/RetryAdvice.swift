@@ -109,7 +109,7 @@ package struct RetryAdvice: Sendable {
             }
             if reason == "decided" { return "\(start), because that was a decision. \(next)" }
         case ("handled", let step?):
-            let later = Format.list(stopped.laterSteps.map { "'\($0)'" })
+            let later = Format.list(inOrder: stopped.laterSteps.map { "'\($0)'" }, atMost: 20)
             let followed = stopped.laterSteps.isEmpty ? "" : "After that failure it has run \(later), which a retry keeps."
             return JobExplainer.joined([
                 "A retry leaves \(it) alone, because \(Self.cause(reason, other: step)).", followed, next,

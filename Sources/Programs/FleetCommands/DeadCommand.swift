@@ -157,7 +157,8 @@ struct DeadCommand: AsyncParsableCommand {
                 let others = found.downstream == 0 ? "" : ", and cancel \(cancelled) downstream"
                 var undos = ""
                 if found.jobs > 0, let job = found.items.first?.identity,
-                    let text = try await loaded.perform(ShowJob(job))["outstanding_undos"]?.text, let steps = Int(text)
+                    let record = try await loaded.perform(FindJobs(job.key, in: job.subsystem)).jobs.first,
+                    let text = record["outstanding_undos"]?.text, let steps = Int(text)
                 {
                     undos = ", undo \(Format.steps(steps)) of \(job)"
                 }

@@ -84,8 +84,8 @@ extension JobCommand {
                 request.after = answer.next
             } while request.after != nil
             steps.endObject()
-            let shown = try await loaded.perform(ShowJob(identity))
-            guard let type = shown["type"], let payload = shown["payload"] else {
+            let shown = try await loaded.perform(FindJobs(identity.key, in: identity.subsystem)).jobs.first
+            guard let type = shown?["type"], let payload = shown?["payload"] else {
                 throw ProcessFailure(.notFound, "retention has removed the payload of \(identity); choose another job")
             }
             let document = JSONWriter.object { json in
