@@ -83,7 +83,7 @@ struct DashboardTests {
                 #expect(try await visitor.value("$('#spans .depth-0 line.running')") == "null")
                 try await visitor.fill("repeat", "b")
                 try await visitor.act("Retry and repeat", "The job was retried")
-                #expect(try await web.fleet.job("failed")?.summary.steps.map(\.name) == ["a"])
+                #expect(try await web.fleet.job("failed")?.summary.steps.map(\.state) == ["succeeded", "again"])
 
                 try await visitor.open("/jobs?state=sleeping", showing: "asleep")
                 try await visitor.open("/job?id=test/asleep", showing: "It sleeps in 'cool-off' until")

@@ -229,6 +229,38 @@ struct AlarmTests {
         #expect(run.decisions?.flatMap(\.choices).map(\.verb) == ["retry run", "cancel run"])
     }
 
+    @Test("Stuck undos, jobs that a deploy has stopped and interrupted jobs each have their own alarm and choices")
+    func stepObstacles() {
+        let jobs = [
+            undecided("failed", "indeterminate") { ($0.code, $0.step, $0.isWindingDown) = ("undo.failed", "undo:charge", true) },
+            undecided("doubt", "indeterminate") { ($0.code, $0.step, $0.isWindingDown) = ("undo.unknown", "book", true) },
+            undecided("renamed", "indeterminate") { ($0.code, $0.step) = ("step.skipped", "charge") },
+            undecided("lost", "indeterminate"),
+        ]
+        let fleet = ledger([worker()]) {
+            ($0.indeterminateJobs, $0.undoStuckJobs, $0.deployStoppedJobs, $0.undecided) = (4, 2, 1, jobs)
+        }
+        let found = alarms(snapshot(fleet))
+        let expected: Set<String> = [
+            "2 jobs cannot undo their steps, among them api/failed, api/doubt.",
+            "A deploy has stopped api/renamed: its handler has skipped the recorded step 'charge'.",
+            "api/lost is indeterminate.",
+        ]
+        #expect(Set(found.map(\.text)) == expected)
+        let decisions: [Decision] = found.flatMap { $0.decisions ?? [] }
+        func choices(_ job: String) -> [String] {
+            let all: [Decision.Choice] = decisions.first { $0.title == job }?.choices ?? []
+            return all.map { choice in
+                let words: [String?] = [choice.verb, choice.fields["step"], choice.fields["decision"]]
+                return words.compactMap { $0 }.joined(separator: " ")
+            }
+        }
+        let ofFailed = ["retry", "resolve undo:charge succeeded", "resolve charge skipped", "resolve discarded"]
+        #expect(choices("api/failed") == ofFailed)
+        #expect(choices("api/doubt") == ["resolve book succeeded", "resolve book skipped", "resolve discarded"])
+        #expect(choices("api/renamed") == ["retry", "resolve charge skipped", "resolve discarded"])
+    }
+
     @Test("Alarms about several queues or hosts are one, which names no host of a hidden type")
     func merging() {
         let notices = ["a.example", "b.example"].map { SubsystemNotice.plain("the breaker for \($0) is open") }

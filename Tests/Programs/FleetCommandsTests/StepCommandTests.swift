@@ -63,6 +63,9 @@ struct StepCommandTests {
             try await gaia("job show unsure", saying: "step 'charge' started", "(9002 bytes)")
             try await gaia("job steps unsure --step load", saying: large)
             try await gaia("job steps unsure --step none", status: 66)
+            try await gaia("job steps unsure --record", saying: large, "\"test/unsure\"")
+            try await gaia("job steps unsure --record --step load", status: 64)
+            try await gaia("job resolve unsure --as skipped", status: 64, saying: "--step")
             try await gaia("job explain unsure", saying: "gaia job resolve test/unsure --step charge")
             try await gaia("job resolve unsure --as succeeded", status: 65, saying: "--step charge")
             try await gaia("job resolve unsure --step charge --as succeeded --output [7]", saying: "the job goes on")
@@ -74,7 +77,7 @@ struct StepCommandTests {
             try await gaia("job retry failed --repeat b", status: 65, saying: "Repeats: 1 step (b)", "--yes")
             try await gaia("job retry failed --repeat b --yes")
             try await gaia("job retry failed", status: 65, saying: "cannot be retried")
-            #expect(try await web.fleet.job("failed")?.summary.steps.map(\.name) == ["a"])
+            #expect(try await web.fleet.job("failed")?.summary.steps.map(\.state) == ["succeeded", "again"])
 
             try await gaia("job list --state sleeping", saying: "test/asleep")
             try await gaia("job explain asleep", saying: "It sleeps in 'cool-off' until")
@@ -103,6 +106,8 @@ struct StepCommandTests {
                 let output = try await gaia(line, saying: "load")
                 #expect(!output.contains("secret"), "\(output)")
             }
+            let refusal = try await gaia("job steps k --record", status: 78, saying: "read:")
+            #expect(!refusal.contains("secret"))
             try await gaia("job resolve k --as discarded", status: 78, saying: "operate")
         }
     }

@@ -103,7 +103,11 @@ begin
         delete from gaia.discarded_job where subsystem = job.subsystem and key = job.key;
     end if;
     if job.state = 'indeterminate' then
-        insert into gaia.indeterminate_job (subsystem, key) values (job.subsystem, job.key) on conflict do nothing;
+        insert into gaia.indeterminate_job (subsystem, key, cause)
+        values (
+            job.subsystem, job.key,
+            case when job.ends_as is not null then 'undo' when the_code = 'step.skipped' then 'deploy' else 'interrupted' end)
+        on conflict do nothing;
     elsif job.state = 'discarded' and not job.is_dropped then
         -- A job that has never run has called no host.
         the_host := case error.attempt when 0 then '' else gaia.failure_host(job.payload, the_message) end;

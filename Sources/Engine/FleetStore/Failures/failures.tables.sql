@@ -54,7 +54,14 @@ create table gaia.cause_change (
 ) with (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 5000);
 
 -- The indeterminate jobs, so that alarms find them without a scan of all jobs.
-create table gaia.indeterminate_job (subsystem text not null, key text not null, primary key (subsystem, key));
+create table gaia.indeterminate_job (
+    subsystem text not null,
+    key text not null,
+    -- 'undo': it has stopped while it wound down. 'deploy': its handler has skipped a guarded step. Each cause has its own alarm.
+    cause text not null check (cause in ('interrupted', 'undo', 'deploy')),
+    primary key (subsystem, key)
+);
+create index indeterminate_job_cause on gaia.indeterminate_job (cause, subsystem, key);
 
 -- Records jobs whose messages were moved to the dead letter queue gaia.dead. Such a job is not in gaia.job, so without this row the jobs
 -- that depend on it would wait as if it were still queued. If gaia.job does have a job with the key, we ignore the row here.

@@ -4,7 +4,7 @@
 -- returns: JobRecord
 -- null: @subsystem, worker, worker_id, release, reply_to, correlation_id, subject, producer, not_before, deadline_ms, deadline_at
 -- null: expires_at, queued_at, started_at, waited_microseconds, claimed_at, finished_at, output, progress, backoff, group_name
--- null: debounce_ms, debounce_max_ms, replaced_by, run, traceparent, wait
+-- null: debounce_ms, debounce_max_ms, replaced_by, run, traceparent, wait, ends_as
 -- All columns of one job. Without @subsystem, we look in all subsystems.
 select subsystem, key, type, job.state, attempt, attempts_max, token, coalesce(worker.name, '#' || job.worker) as worker,
     job.worker as worker_id, job.release, payload, reply_to, correlation_id, subject, producer, created_at,
@@ -15,7 +15,9 @@ select subsystem, key, type, job.state, attempt, attempts_max, token, coalesce(w
     (queued_at = '-infinity') is true as lacks_publish_time, claimed_at, finished_at, output, errors, progress, crashes, backoff, priority,
     group_name, group_skips, gaia.to_ms(debounce) as debounce_ms, gaia.to_ms(debounce_max) as debounce_max_ms, replaced_by, run,
     traceparent, gaia.wait_of(subsystem, key, waits_for) as wait, details_removed as are_details_removed,
-    steps > 0 or (select true from gaia.signal where key = job.key and subsystem = job.subsystem limit 1) is true as has_steps_or_signals
+    steps > 0 or (select true from gaia.signal where key = job.key and subsystem = job.subsystem limit 1) is true as has_steps_or_signals,
+    ends_as, case when steps > 0 and (ends_as is not null or job.state in ('discarded', 'cancelled', 'indeterminate'))
+        then (select count(*)::int4 from gaia.outstanding_undos(job.subsystem, job.key)) else 0 end as outstanding_undos
 from (select @subsystem::text as name union all select name from gaia.job_subsystem where @subsystem::text is null) searched
 cross join gaia.job_by_key(searched.name, @key) job
 left join gaia.worker on worker.id = job.worker
@@ -23,39 +25,64 @@ order by subsystem
 limit 20;
 
 -- name: stepSummary :many
--- null: signal, child, until, finished_at, value, bytes, child_type, child_subject
--- Lists up to @at_most steps of a job. We prefer steps that started and have no result, then those that the job waits for, then the latest.
--- A result that is longer than @value_bytes_max is cut to 200 characters.
+-- null: signal, child, until, finished_at, value, bytes, child_type, child_subject, undo, attempts_max, within
+-- Lists up to @at_most steps of a job. We prefer steps that started and have no result, then those that the job waits for or tries again,
+-- then the latest. A result that is longer than @value_bytes_max is cut to 200 characters.
 select number, name, kind, state, is_awaited, signal, child_subsystem || '/' || child_key as child, started_at, until, finished_at,
     case when octet_length(output) <= @value_bytes_max::int4 then output else left(output, 200) end as value,
-    octet_length(output) as bytes, total, source.type as child_type, source.subject as child_subject
+    octet_length(output) as bytes, total, source.type as child_type, source.subject as child_subject,
+    undo, gaia.is_undone(stored) as is_undone, is_skipped, is_in_doubt, failures, attempts_max, within
 from (
     select *, count(*) over () as total
     from (
-        select *, (state = 'waiting' and awaited_by = (select token from gaia.job where subsystem = @subsystem and key = @key)) is true
+        select *, stored, (state = 'waiting' and awaited_by = (select token from gaia.job where subsystem = @subsystem and key = @key)) is true
             as is_awaited
-        from gaia.step where key = @key and subsystem = @subsystem
+        from gaia.step stored where key = @key and subsystem = @subsystem
     ) step
-    order by state = 'started' desc, is_awaited desc, number desc
+    order by state = 'started' desc, is_awaited desc, state = 'retrying' desc, number desc
     limit @at_most::int8
 ) step, gaia.source_of(child_subsystem, child_key, finished_at) source
 order by number;
 
 -- name: stepPage :many
 -- returns: SQL.StepSummaryRow
--- null: @name, signal, child, until, finished_at, value, bytes, child_type, child_subject
+-- null: @name, signal, child, until, finished_at, value, bytes, child_type, child_subject, undo, attempts_max, within
 -- Returns one page of a job's steps, with their whole results. `total` counts the steps of this page and all later pages.
 -- @name: null for all steps. @after: a step number.
 select number, name, kind, state, false as is_awaited, signal, child_subsystem || '/' || child_key as child, started_at, until,
-    finished_at, output as value, octet_length(output) as bytes, total, source.type as child_type, source.subject as child_subject
+    finished_at, output as value, octet_length(output) as bytes, total, source.type as child_type, source.subject as child_subject,
+    undo, gaia.is_undone(stored) as is_undone, is_skipped, is_in_doubt, failures, attempts_max, within
 from (
-    select *, count(*) over () as total,
+    select *, stored, count(*) over () as total,
         sum(octet_length(output)) over (order by number rows between unbounded preceding and 1 preceding) as bytes_before
-    from gaia.step where key = @key and subsystem = @subsystem and name = coalesce(@name::text, name) and number > @after::int8
+    from gaia.step stored where key = @key and subsystem = @subsystem and name = coalesce(@name::text, name) and number > @after::int8
 ) step, gaia.source_of(child_subsystem, child_key, finished_at) source
 where coalesce(bytes_before, 0) < @bytes_max::int4
 order by number
 limit @at_most::int8;
+
+-- name: replayPage :many
+-- null: child_type, child_subject
+-- Like stepPage, but returns each step as a worker gets it.
+select step.number, step.name, gaia.step_document(stored, job)::text as document, total, source.type as child_type,
+    source.subject as child_subject
+from (
+    select * from (
+        select number, name, stored, count(*) over () as total,
+            sum(octet_length(output)) over (order by number rows between unbounded preceding and 1 preceding) as bytes_before
+        from gaia.step stored where key = @key and subsystem = @subsystem and number > @after::int8
+    ) sized
+    where coalesce(bytes_before, 0) < @bytes_max::int4
+    order by number
+    limit @at_most::int8
+) step, gaia.job_by_key(@subsystem, @key) job,
+    gaia.source_of((stored).child_subsystem, (stored).child_key, (stored).finished_at) source
+order by step.number;
+
+-- name: jobsWithUndos :count
+-- Finds those of the given jobs that have steps to undo.
+select key from unnest(@subsystems::text[], @keys::text[]) given (subsystem, key)
+where exists (select from gaia.outstanding_undos(given.subsystem, given.key));
 
 -- name: calledJobs :many
 -- null: type
@@ -84,14 +111,19 @@ limit @at_most::int8;
 -- name: explain :optional
 -- returns: JobDiagnostics
 -- null: not_before, wait_ms, step_wait, claimed_at, finished_at, deadline_at, replaced_by, message_seen_at, owner, scheduled_reason
--- null: cancel_request, pause, awaited_lock, held_locks, progress_fraction, progress_note
+-- null: cancel_request, pause, awaited_lock, held_locks, progress_fraction, progress_note, stopping_child_name
 -- What explains a job's state: its worker, schedule, locks, pauses and requests to cancel it.
 -- @lock_class: the class of the advisory locks that workers hold while they are connected.
 select job.state, attempt, attempts_max, nullif(not_before, 'infinity') as not_before,
     gaia.to_ms(nullif(not_before, 'infinity') - now()) as wait_ms, gaia.step_wait_of(@subsystem, @key) as step_wait,
     (waits_for = 'jobs') is true as waits_for_jobs, claimed_at, finished_at,
     deadline_at, (deadline_at <= coalesce(finished_at, now())) is true as is_late,
-    replaced_by, is_undoing, gaia.blocks_group(job) is true as blocks_group,
+    replaced_by, is_undoing, (waits_for = 'step') is true as is_waiting_in_step,
+    (select child.subsystem || '/' || child.key
+        from gaia.steps_of(job.subsystem, job.key) step, gaia.job_by_key(step.child_subsystem, step.child_key) child
+        where job.steps > 0 and step.is_stopping and (child.finished_at is null or child.state = 'indeterminate')
+        order by step.number limit 1) as stopping_child_name,
+    gaia.blocks_group(job) is true as blocks_group,
     crashes, job.type, repeatable as is_repeatable, case when message_seen_at <= now() then message_seen_at end as message_seen_at,
     (message_seen_at < (select checked_until from gaia.queue where subsystem = @subsystem)) is true as is_message_lost,
     case when owner.id is not null then jsonb_build_object(
@@ -132,8 +164,9 @@ select position - 1 as position, now() as now, job.state, attempt, release, gaia
         from jsonb_to_recordset(job.errors) as error (
             kind text, code text, attempt integer, release text, claimed_at timestamptz, at timestamptz)) failure) as errors,
     (select coalesce(json_agg(step), '[]') from (
-        select number, name, kind, state, token, gaia.microseconds(started_at) as began, gaia.microseconds(finished_at) as ended
-        from gaia.steps_of(job.subsystem, job.key) where job.steps between 1 and @steps_max::int8) step) as steps
+        select number, name, kind, token, gaia.microseconds(started_at) as began, gaia.microseconds(finished_at) as ended,
+            case when gaia.is_undone(stored) then 'undone' when is_skipped then 'skipped' else state end as state
+        from gaia.steps_of(job.subsystem, job.key) stored where job.steps between 1 and @steps_max::int8) step) as steps
 from unnest(@subsystems::text[], @keys::text[]) with ordinality as given (subsystem, key, position),
     gaia.job_by_key(given.subsystem, given.key) job;
 
@@ -258,14 +291,20 @@ with discards as materialized (
     select subsystems, not_stopping, state = 'gone' as is_lost from gaia.worker
     where state <> 'gone' or gone_reason = 'lost' and gone_at > now() - interval '15 minutes'
 )
-select name as subsystem,
-    (select count(*) from (select from gaia.indeterminate_job where subsystem = known.name limit @count_max) sample) as indeterminate_jobs,
+select name as subsystem, undecided.indeterminate_jobs, undecided.undo_stuck_jobs, undecided.deploy_stopped_jobs,
     coalesce(discards.jobs / nullif(discards.jobs + outcomes.succeeded, 0), 0)::float8 as discarded_ratio,
     coalesce(outcomes.retried / nullif(outcomes.attempts, 0), 0)::float8 as retried_ratio,
     (select count(*) from recent_workers where is_lost and name = any (subsystems)) as lost_workers,
     (select count(*) from recent_workers, unnest(not_stopping) job where not is_lost and split_part(job, '/', 1) = name) as stuck_handlers
 from (select name from gaia.subsystem union (select name from gaia.job_subsystem limit 1000)) known
 left join discards on discards.subsystem = known.name
+cross join lateral (
+    -- Each cause has its own limit, so that many jobs with one cause do not hide another.
+    select count(*) as indeterminate_jobs, count(*) filter (where wanted = 'undo') as undo_stuck_jobs,
+        count(*) filter (where wanted = 'deploy') as deploy_stopped_jobs
+    from unnest('{interrupted, undo, deploy}'::text[]) wanted,
+        lateral (select from gaia.indeterminate_job where cause = wanted and subsystem = known.name limit @count_max) sample
+) undecided
 cross join lateral (
     select coalesce(sum(succeeded), 0) as succeeded, sum(retried) filter (where minutes_ago < 10) as retried,
         sum(succeeded + retried + discarded + indeterminate) filter (where minutes_ago < 10) as attempts
@@ -320,16 +359,23 @@ select (select count(*) from (select from gaia.scheduled_job where reason <> 're
     coalesce((select extract(epoch from now() - min(due_at)) from gaia.scheduled_job where due_at <= now()), 0)::float8 as overdue_seconds,
     gaia.paused_count(@count_max) as held,
     (select count(*) from (select from gaia.discarded_job limit @count_max) sample) as discarded_jobs,
-    (select count(*) from (select from gaia.indeterminate_job limit @count_max) sample) as indeterminate_jobs,
+    undecided.indeterminate_jobs,
     (select count(*) from (select distinct subsystem, key from gaia.dependency where state = 'blocked' order by 1, 2
         limit @count_max) sample) as blocked_jobs,
+    undecided.undo_stuck_jobs, undecided.deploy_stopped_jobs,
     (select count(*) from gaia.worker where state <> 'gone' and mode <> 'intake') as workers,
     (select count(*) from pg_stat_activity where datname = current_database()) as sessions,
     current_setting('max_connections')::int8 as sessions_max, pg_is_in_recovery() as is_standby,
     -- Whether the whole database is set to read-only. We ignore a setting of our own role, since a monitoring role is often read-only.
     (select setting = 'on' and source in ('database', 'configuration file', 'command line')
         from pg_settings where name = 'default_transaction_read_only') as is_read_only,
-    (select coalesce(sum(lost_jobs), 0)::int8 from gaia.queue where lost_at > now() - interval '1 hour') as lost_messages;
+    (select coalesce(sum(lost_jobs), 0)::int8 from gaia.queue where lost_at > now() - interval '1 hour') as lost_messages
+from (
+    select count(*) as indeterminate_jobs, count(*) filter (where wanted = 'undo') as undo_stuck_jobs,
+        count(*) filter (where wanted = 'deploy') as deploy_stopped_jobs
+    from unnest('{interrupted, undo, deploy}'::text[]) wanted,
+        lateral (select from gaia.indeterminate_job where cause = wanted limit @count_max) sample
+) undecided;
 
 -- name: timelineChange :optional
 -- returns: TimelineChange
@@ -344,13 +390,14 @@ select pg_notify(@channel, '');
 
 -- name: undecidedJobs :many
 -- returns: UndecidedJob
--- null: type, token, since, message, blocked_run
+-- null: type, token, since, message, blocked_run, code, step
 -- Lists jobs that wait for an operator's decision, the oldest first: indeterminate jobs, and failures that block a group or other jobs.
 with blocked as materialized (
     select distinct on (subsystem, key) *
     from (select * from gaia.dependency where state = 'blocked' order by subsystem, key limit @dependencies_max) sample
 ), listed as (
-    (select subsystem, key from gaia.indeterminate_job order by subsystem, key limit @each_kind_max)
+    select subsystem, key from unnest('{interrupted, undo, deploy}'::text[]) wanted,
+        lateral (select * from gaia.indeterminate_job where cause = wanted order by subsystem, key limit @each_kind_max) sample
     union
     select entry.subsystem, entry.key from gaia.backlog_clock clock, gaia.blocked_jobs(clock.subsystem, @each_kind_max) entry
     union
@@ -362,7 +409,8 @@ select listed.subsystem, listed.key, coalesce(job.state, 'dead-lettered') as sta
     left((gaia.last_error(job.errors)).message, 500) as message, gaia.blocks_group(job) is true as blocks_group,
     dependent.key is not null as blocks_jobs, case when dependent.run = job.run then job.run end as blocked_run,
     array(select name from gaia.steps_of(job.subsystem, job.key) step where job.steps_started > 0 and step.state = 'started'
-        order by number) as started_steps
+        order by number) as started_steps,
+    (gaia.last_error(job.errors)).code, (gaia.last_error(job.errors)).step, job.ends_as is not null as is_winding_down
 from listed
 left join gaia.job_by_key(listed.subsystem, listed.key) job on true
 left join lateral (
