@@ -94,7 +94,8 @@ extension Rules {
                 : "A deploy has stopped \(Format.capped(count)) jobs, among them \(Self.names(of: jobs)): their handlers skip recorded steps.",
             "declare the change in the handler or deploy the old code, and retry",
             command: "see \(shell: "gaia job explain \(first.identity)")",
-            link: count == 1 ? first.link : .init("Show the jobs", "/jobs", ["state": "indeterminate", "error": "step.skipped"]),
+            link: count == 1
+                ? first.link : .init("Show the jobs", "/jobs", ["state": "indeterminate", "error": "step.skipped"]),
             decisions: jobs.map(\.decision))
     }
 

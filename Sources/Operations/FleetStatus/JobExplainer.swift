@@ -59,7 +59,9 @@ package struct JobExplainer: Sendable {
         let all = timeline(record, job) + (listsSteps ? events(of: record) : [])
         return JobExplanation(
             job: "\(record.identity)", cause: cause,
-            sentence: Self.joined([sentence, job.state.isFinal ? undone(record) : "", next, removal, blockedGroup(record.identity, job)]),
+            sentence: Self.joined([
+                sentence, job.state.isFinal ? undone(record) : "", next, removal, blockedGroup(record.identity, job),
+            ]),
             timeline: all.sorted { $0.at < $1.at })
     }
 

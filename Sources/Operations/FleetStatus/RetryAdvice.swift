@@ -25,7 +25,6 @@ package struct RetryAdvice: Sendable {
         case "upstream": "a job that it needs\(name) was cancelled or dropped"
         case "child": "a job that it has called\(name) cannot run again with it"
         case "step-indeterminate": "a step\(name) has begun and has no result"
-        case "undone": "it has undone its steps"
         case "handled":
             "its handler has caught the failure of a step\(name), run other steps, and failed with that error"
         case "decided": "a person has cancelled it"
@@ -51,7 +50,7 @@ package struct RetryAdvice: Sendable {
         }
         let way: String
         switch reason {
-        case "decided", "dropped", "may-have-run", "caught", "undone": way = "retry it by name"
+        case "decided", "dropped", "may-have-run", "caught": way = "retry it by name"
         case "compensated": way = "retry its run with \(option("job")), and also name the jobs that it has undone"
         case "handled": way = "retry it with \(option("step")), and also name each step that the later steps took back"
         case "step-indeterminate": way = "retry it with \(option("step")), if that step had no effect"
@@ -66,12 +65,11 @@ package struct RetryAdvice: Sendable {
     package func text(for job: JobIdentity, as it: String = "it") async throws -> String {
         guard let stopped = try await store.stoppedJob(job) else { return "" }
         if let obstacle = StepObstacle(stopped) { return try await text(about: obstacle, of: job) }
-        if stopped.isIndeterminate { return try await decision(about: job, as: it, steps: stopped.startedSteps) }
+        if stopped.isIndeterminate { return try await decision(about: job, stopped, as: it) }
         let retry = try await retryText(for: job, stopped, as: it)
-        guard stopped.undosOnGivingUp > 0 else { return retry }
-        let count = stopped.undosOnGivingUp
+        guard stopped.undoesIfGivenUp else { return retry }
         return JobExplainer.joined([
-            retry, "\(Format.steps(count)) \(count == 1 ? "is" : "are") not undone until you give \(it) up.",
+            retry, "Its steps are not undone until you give \(it) up.",
             command("To give it up: \(shell: "gaia job cancel \(job)")"),
         ])
     }
@@ -110,7 +108,8 @@ package struct RetryAdvice: Sendable {
             if reason == "decided" { return "\(start), because that was a decision. \(next)" }
         case ("handled", let step?):
             let later = Format.list(inOrder: stopped.laterSteps.map { "'\($0)'" }, atMost: 20)
-            let followed = stopped.laterSteps.isEmpty ? "" : "After that failure it has run \(later), which a retry keeps."
+            let followed =
+                stopped.laterSteps.isEmpty ? "" : "After that failure it has run \(later), which a retry keeps."
             return JobExplainer.joined([
                 "A retry leaves \(it) alone, because \(Self.cause(reason, other: step)).", followed, next,
             ])
@@ -147,12 +146,17 @@ package struct RetryAdvice: Sendable {
         return try await store.busyJob(ofRun: name)
     }
 
-    private func decision(about job: JobIdentity, as it: String, steps: [String]) async throws -> String {
+    private func decision(about job: JobIdentity, _ stopped: StoppedJob, as it: String) async throws -> String {
+        let steps = stopped.startedSteps
         let question = "Find out whether \(steps.first.map { "the step '\($0)'" } ?? it) took effect."
         guard namesCommands else { return question }
         let step = steps.first.map { " \(shell: "--step \($0)")" } ?? ""
         let hint = steps.isEmpty ? "" : " If the handler uses its result, you need that for --output."
         let resolve = "\(question)\(hint) If it did: \(shell: "gaia job resolve \(job)")\(step) --as succeeded"
+        // A retry would lift the cancellation.
+        if stopped.isCancelRequested, !steps.isEmpty {
+            return "\(resolve); if it did not: \(shell: "gaia job resolve \(job)")\(step) --as skipped"
+        }
         guard try await store.retryPlan(job, repeating: steps).runsJobs else { return resolve }
         let repeats = steps.map { " \(shell: "--repeat \($0)")" }.joined()
         let condition = steps.count > 1 ? "none of its \(steps.count) open steps did" : "it did not"

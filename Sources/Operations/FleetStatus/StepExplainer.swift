@@ -25,14 +25,18 @@ extension JobExplainer {
         let undoes = job.isUndoing && record.outstandingUndos > 0
         let work = undoes ? "it has undone \(Format.steps(record.outstandingUndos))" : "its children have ended"
         let start = "It winds down, and ends as \(end) when \(work)."
+        // The leader withdraws all other waits.
+        let waitsForUndo = record.summary.steps.contains { $0.isAwaited && StepUndo.step(undoneBy: $0.name) != nil }
         let now: String
         if job.state == .running, let owner = job.owner, owner.isOwner {
             now =
                 owner.isNotStopping || !owner.isConnected
                 ? try await running(record.identity, job, on: owner).sentence : "Its undos run on \(owner.name)."
         } else if let child = job.stoppingChild {
-            now = Self.joined([try await sentence("It waits for \(child), which", about: child), try await leaderless()])
-        } else if job.isWaitingInStep, !record.summary.steps.contains(where: \.isAwaited) {
+            now = Self.joined([
+                try await sentence("It waits for \(child), which", about: child), try await leaderless(),
+            ])
+        } else if job.isWaitingInStep, !waitsForUndo {
             let note = try await leaderless()
             now = note.isEmpty ? "The leader goes on with it now." : note
         } else {
@@ -66,7 +70,8 @@ extension JobExplainer {
     private func sentence(about step: StepRecord, of record: JobRecord, _ job: JobDiagnostics) async throws -> String {
         if step.isGroup {
             guard let child = job.stoppingChild else { return "It waits in '\(step.name)' for its branches." }
-            return try await sentence("It has stopped a branch of '\(step.name)', and waits for \(child), which", about: child)
+            return try await sentence(
+                "It has stopped a branch of '\(step.name)', and waits for \(child), which", about: child)
         }
         let until = step.until.map { " until \($0)" } ?? ""
         if let name = step.signal {

@@ -12,10 +12,12 @@ package enum StepObstacle: Sendable, Equatable {
     case undoUnfinished(String)
     /// The job winds down, and this step may have taken effect.
     case inDoubt(String)
+    /// The job has stopped in another way while it wound down, for example after a failover.
+    case interrupted
     /// The handler came to a new step, and had not reached this one.
     case skipped(String)
 
-    /// Nil if the job was only interrupted.
+    /// Nil if the job was only interrupted, and does not wind down.
     ///
     /// - Parameters:
     ///   - code: that of the indeterminate job's last error, as is `step`.
@@ -30,14 +32,17 @@ package enum StepObstacle: Sendable, Equatable {
             }
             return
         }
-        guard let code, let step else { return nil }
-        let name = StepUndo.step(undoneBy: step) ?? step
-        switch code {
-        case "undo.failed" where isWindingDown: self = .undoFailed(name)
-        case "undo.missed" where isWindingDown: self = .undoMissed(name)
-        case "undo.unknown" where isWindingDown: self = .inDoubt(name)
-        case "step.skipped": self = .skipped(step)
-        default: return nil
+        guard isWindingDown else {
+            guard code == "step.skipped", let step else { return nil }
+            self = .skipped(step)
+            return
+        }
+        let name: String? = step.map { StepUndo.step(undoneBy: $0) ?? $0 }
+        switch (code ?? "", name) {
+        case ("undo.failed", let name?): self = .undoFailed(name)
+        case ("undo.missed", let name?): self = .undoMissed(name)
+        case ("undo.unknown", let name?): self = .inDoubt(name)
+        default: self = .interrupted
         }
     }
 
@@ -54,6 +59,7 @@ package enum StepObstacle: Sendable, Equatable {
         case .undoMissed(let step): "its handler no longer declares the undo of its step '\(step)'"
         case .undoUnfinished(let step): "the undo of its step '\(step)' has begun, and has no result"
         case .inDoubt(let step): "its step '\(step)' may have taken effect"
+        case .interrupted: "an attempt to undo its steps may have taken effect"
         case .skipped(let step): "its handler has skipped the recorded step '\(step)'"
         }
     }
@@ -87,6 +93,7 @@ package enum StepObstacle: Sendable, Equatable {
                 resolve("It took effect", step, "succeeded", input: Decision.Input.result),
                 resolve("It had no effect", step, "skipped"), giveUp,
             ]
+        case .interrupted: return [Decision.Choice("Go on undoing", "retry", job), giveUp]
         case .skipped(let step):
             return [
                 Decision.Choice("Retry with the present code", "retry", job),
@@ -130,6 +137,9 @@ extension RetryAdvice {
                 "If it took effect: \(resolve(step, as: "succeeded"))",
                 "If it did not: \(resolve(step, as: "skipped"))",
             ]
+        case .interrupted:
+            first = "Find out which undos took effect, and resolve those. Then retry the job."
+            options = [try await retryCommand(job).map { "To run the remaining undos: \($0)" }]
         case .skipped(let step):
             first = "Declare in the handler what the deploy has changed, or deploy the old code again."
             options = [

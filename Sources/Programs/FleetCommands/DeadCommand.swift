@@ -171,7 +171,9 @@ struct DeadCommand: AsyncParsableCommand {
                 Terminal.print("\(Format.messages(dropped.messages)) deleted")
             } else {
                 report(dropped.jobs)
-                if let undoing = dropped.undoing { Terminal.print("the fleet now undoes the steps of \(Format.jobs(undoing))") }
+                if let undoing = dropped.undoing {
+                    Terminal.print("the fleet now undoes the steps of \(Format.jobs(undoing))")
+                }
             }
             if found.downstream > 0 { Terminal.print("the dispatcher cancels \(cancelled) downstream") }
         }
@@ -186,7 +188,8 @@ struct DeadCommand: AsyncParsableCommand {
                 counted.downstream == 0 ? "" : ", and cancel at least \(Format.jobs(counted.downstream)) downstream"
             guard yes else {
                 return Terminal.print(
-                    "this would remove \(Format.jobs(counted.jobs)) from the list\(others); steps that have an undo are undone; to do it, add --yes")
+                    "this would remove \(Format.jobs(counted.jobs)) from the list\(others); steps that have an undo are undone; to do it, add --yes"
+                )
             }
             report(try await loaded.complete(counted, patience: .seconds(60)).changed)
         }

@@ -80,7 +80,9 @@ extension JobCommand {
             steps.beginObject()
             repeat {
                 let answer = try await loaded.perform(request)
-                for member in answer.recorded?.members ?? [] { steps.member(named: member.name, json: member.value.text) }
+                for member in answer.recorded?.members ?? [] {
+                    steps.member(named: member.name, json: member.value.text)
+                }
                 request.after = answer.next
             } while request.after != nil
             steps.endObject()
@@ -140,7 +142,8 @@ extension JobCommand {
     struct Resolve: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "resolve",
-            abstract: "Resolve an indeterminate job or step: it was interrupted, its undo is stuck, or a deploy has skipped it.",
+            abstract:
+                "Resolve an indeterminate job or step: it was interrupted, its undo is stuck, or a deploy has skipped it.",
             discussion: """
                 First find out whether it took effect. Then choose:
                   --as succeeded   it did; --output sets its output
@@ -182,14 +185,17 @@ extension JobCommand {
                 ResolveJob(identity, as: decision.rawValue, step: step, output: json, reason: reason))
             let see = "see: \(shell: "gaia job explain \(identity)")"
             guard let step else {
-                let rest = record.endsAs != nil && JobState(rawValue: record.state)?.isFinal != true ? "; it winds down first, \(see)" : ""
+                let rest =
+                    record.endsAs != nil && JobState(rawValue: record.state)?.isFinal != true
+                    ? "; it winds down first, \(see)" : ""
                 return Terminal.print("\(identity): \(decision.rawValue)\(rest)")
             }
             let rest: String =
                 switch JobState(rawValue: record.state) {
                 case .cancelled: "the job is cancelled, as was requested earlier"
                 case .discarded, .succeeded: "the job has ended as \(record.state)"
-                case .indeterminate: record.step.map { "now decide about the step '\($0)'" } ?? "the job needs another decision, \(see)"
+                case .indeterminate:
+                    record.step.map { "now decide about the step '\($0)'" } ?? "the job needs another decision, \(see)"
                 default: record.endsAs == nil ? "the job goes on" : "the job goes on winding down"
                 }
             Terminal.print("\(identity), step '\(step)': \(decision.rawValue); \(rest)")

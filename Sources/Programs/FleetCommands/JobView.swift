@@ -22,7 +22,8 @@ package struct JobView {
         let wait = doing.map { ", \($0); see: \(shell: "gaia job explain \(identity)")" } ?? ""
         let attempt =
             self["max_attempts"] == "0"
-            ? "\(self["attempt"]) of the type's default" : Format.attempt(Int(self["attempt"]) ?? 0, of: Int(self["max_attempts"]) ?? 0)
+            ? "\(self["attempt"]) of the type's default"
+            : Format.attempt(Int(self["attempt"]) ?? 0, of: Int(self["max_attempts"]) ?? 0)
         var lines: [PrintableText] = [
             "\(identity)", "  type       \(self["type"])", "  state      \(self["state"])\(wait)",
             "  attempt    \(attempt), token \(self["token"])",
@@ -101,7 +102,8 @@ package struct JobView {
         let result = value("output", of: step, max: resultMax)
         let notes = StepRecord.notes(on: step).map { ", \($0)" }.joined()
         // The time is that of the step's own end, and not that of its undo.
-        let shown = StepRecord.shownState(field("state"), isUndone: step["undone"] != nil, isSkipped: step["skipped"] != nil)
+        let shown = StepRecord.shownState(
+            field("state"), isUndone: step["undone"] != nil, isSkipped: step["skipped"] != nil)
         let state = "\(field("state"))\(end)\(shown == field("state") ? "" : ", then \(shown)")"
         return "\(field("started_at"))  \(field("kind")) '\(field("name"))'\(target) \(state)\(notes)\(result)"
     }

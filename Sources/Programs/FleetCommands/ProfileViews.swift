@@ -44,7 +44,9 @@ extension WorkerTasks {
         } else {
             let rows = jobs.prefix(Self.jobsShown).map { job in
                 [
-                    job.type, job.key, job.attempt > job.attemptsMax ? "\(job.attempt)" : "\(job.attempt)/\(job.attemptsMax)", job.stage.rawValue,
+                    job.type, job.key,
+                    job.attempt > job.attemptsMax ? "\(job.attempt)" : "\(job.attempt)/\(job.attemptsMax)",
+                    job.stage.rawValue,
                     String(format: "%.1f", job.age), String(format: "%.1f", job.left), job.reason ?? "",
                 ]
             }

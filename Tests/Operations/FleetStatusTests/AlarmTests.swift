@@ -232,8 +232,12 @@ struct AlarmTests {
     @Test("Stuck undos, jobs that a deploy has stopped and interrupted jobs each have their own alarm and choices")
     func stepObstacles() {
         let jobs = [
-            undecided("failed", "indeterminate") { ($0.code, $0.step, $0.isWindingDown) = ("undo.failed", "undo:charge", true) },
-            undecided("doubt", "indeterminate") { ($0.code, $0.step, $0.isWindingDown) = ("undo.unknown", "book", true) },
+            undecided("failed", "indeterminate") {
+                ($0.code, $0.step, $0.isWindingDown) = ("undo.failed", "undo:charge", true)
+            },
+            undecided("doubt", "indeterminate") {
+                ($0.code, $0.step, $0.isWindingDown) = ("undo.unknown", "book", true)
+            },
             undecided("renamed", "indeterminate") { ($0.code, $0.step) = ("step.skipped", "charge") },
             undecided("lost", "indeterminate"),
         ]

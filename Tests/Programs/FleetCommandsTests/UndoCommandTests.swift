@@ -87,13 +87,15 @@ struct UndoCommandTests {
         }
     }
 
-    @Test("A discarded job says what it has not undone, and undoes it when it is given up", .long, arguments: [false, true])
+    @Test(
+        "A discarded job says what it has not undone, and undoes it when it is given up", .long,
+        arguments: [false, true])
     func givingUp(drops: Bool) async throws {
         let shop = Shop()
         try await TestFleet.use(dispatchers: 1, definitions: [shop.definition]) { fleet in
             try await fleet.enqueue([try Job(Work("fail"), key: "k")])
             try await wait(fleet, "k", "discarded")
-            try await gaia(fleet, "job explain k", saying: "1 step is not undone", "gaia job retry test/k")
+            try await gaia(fleet, "job explain k", saying: "steps are not undone until", "gaia job retry test/k")
             try await gaia(fleet, "dead drop k", saying: "undo 1 step of test/k")
             #expect(shop.refunds.value == 0)
             if drops {

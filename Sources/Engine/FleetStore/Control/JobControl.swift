@@ -5,7 +5,7 @@ import PostgresClient
 package enum CancelAnswer: String, Sendable {
     /// It had not started, and never will.
     case cancelled
-    /// It is running, and its worker cancels it. Or it waits in a step, and runs once more to undo its steps.
+    /// It is running, and its worker cancels it. Or it winds down: it stops its children, and undoes its steps.
     case requested
     /// There is no such job yet. If it arrives, it is cancelled.
     case noted
@@ -18,6 +18,8 @@ package enum Resolution: Sendable {
     /// It took effect. `output` is JSON text.
     case succeeded(output: String?)
     case discarded
+    /// Only for a step: the job goes on without it.
+    case skipped
 }
 
 extension FleetStore {
@@ -53,6 +55,7 @@ extension FleetStore {
             switch resolution {
             case .succeeded(let output): ("succeeded", output)
             case .discarded: ("discarded", nil)
+            case .skipped: ("skipped", nil)
             }
         let answer = try await pool.execute(
             SQL.resolve(

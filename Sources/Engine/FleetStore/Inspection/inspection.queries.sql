@@ -80,9 +80,9 @@ from (
 order by step.number;
 
 -- name: jobsWithUndos :count
--- Finds those of the given jobs that have steps to undo.
-select key from unnest(@subsystems::text[], @keys::text[]) given (subsystem, key)
-where exists (select from gaia.outstanding_undos(given.subsystem, given.key));
+-- Finds those of the given jobs that have something to undo if they wind down.
+select job.key from unnest(@subsystems::text[], @keys::text[]) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
+where gaia.needs_undo(job);
 
 -- name: calledJobs :many
 -- null: type
@@ -121,7 +121,7 @@ select job.state, attempt, attempts_max, nullif(not_before, 'infinity') as not_b
     replaced_by, is_undoing, (waits_for = 'step') is true as is_waiting_in_step,
     (select child.subsystem || '/' || child.key
         from gaia.steps_of(job.subsystem, job.key) step, gaia.job_by_key(step.child_subsystem, step.child_key) child
-        where job.steps > 0 and step.is_stopping and (child.finished_at is null or child.state = 'indeterminate')
+        where job.steps > 0 and step.is_stopping and child.state not in ('succeeded', 'discarded', 'cancelled')
         order by step.number limit 1) as stopping_child_name,
     gaia.blocks_group(job) is true as blocks_group,
     crashes, job.type, repeatable as is_repeatable, case when message_seen_at <= now() then message_seen_at end as message_seen_at,

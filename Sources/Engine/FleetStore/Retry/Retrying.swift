@@ -32,8 +32,10 @@ package struct StoppedJob: Sendable {
     package let code, step: String?
     /// Whether its end is decided, and it has stopped on the way there.
     package let isWindingDown: Bool
-    /// For a discarded job: the steps that are undone if somebody gives it up.
-    package let undosOnGivingUp: Int
+    /// Whether somebody has asked to cancel it.
+    package let isCancelRequested: Bool
+    /// Whether it is discarded, and it or a failed child has steps that are undone if somebody gives it up.
+    package let undoesIfGivenUp: Bool
     /// For the objection `handled`: the first steps that the handler has run after the failure.
     package let laterSteps: [String]
 }

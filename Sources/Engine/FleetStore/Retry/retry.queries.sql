@@ -28,11 +28,16 @@ order by array_position(array['repeat', 'run', 'keep', 'leave'], action), 3, 2;
 
 -- name: stoppedJob :optional
 -- returns: StoppedJob
--- null: objection, other
+-- null: objection, other, code, step
 -- Returns what we need to advise an operator about a job that ended without success: what prevents a retry, and its unfinished steps.
 select state = 'indeterminate' as is_indeterminate, objection.reason as objection, objection.other,
-    array(select name from gaia.steps_of(job.subsystem, job.key) step where step.state = 'started' order by number) as started_steps
-from gaia.job, gaia.retry_objection(job, false) objection
+    array(select name from gaia.steps_of(job.subsystem, job.key) step where step.state = 'started' order by number) as started_steps,
+    error.code, error.step, ends_as is not null as is_winding_down,
+    exists (select from gaia.cancellation_by_key(job.subsystem, job.key)) as is_cancel_requested,
+    state = 'discarded' and not is_dropped and gaia.needs_undo(job) as undoes_if_given_up,
+    array(select later.name from gaia.step_by_name(job.subsystem, job.key, objection.other) failed, gaia.followers(failed) later
+        where objection.reason = 'handled' order by later.began limit 1000) as later_steps
+from gaia.job, gaia.retry_objection(job, false) objection, gaia.last_error(job.errors) error
 where subsystem = @subsystem and key = @key and state in ('discarded', 'cancelled', 'indeterminate');
 
 -- name: runBusyJob :one

@@ -59,7 +59,8 @@ extension DashboardPages {
         }
         let decision: HTML = obstacle.map { resolver(record, at: $0) } ?? resolver(record)
         // The choices for an obstacle have the retry, if that helps.
-        let controls: HTML = obstacle == nil ? buttons(job, record, suggestsRetry: undecodable == nil) : skipButton(job, record)
+        let controls: HTML =
+            obstacle == nil ? buttons(job, record, suggestsRetry: undecodable == nil) : skipButton(job, record)
         let canCopy = isOperator && job.state.isFinal && record.level == .whole && !record.areDetailsRemoved
         let copy: HTML = "<a class='button' href='\(address("/enqueue", ["copy": self["id"]]))'>Run again as a copy</a>"
         let bars = try await timeline(of: record)
@@ -179,7 +180,8 @@ extension DashboardPages {
             ? job.wait ?? .zero > .zero
             : record.summary.steps.contains { $0.isAwaited && $0.kind == .sleep }
         // A job that winds down cannot be cancelled any further.
-        return "\(if: record.endsAs == nil, button("Cancel job", "cancel", id))\(if: waits, button("Run now", "run now", id, isPrimary: true))"
+        return
+            "\(if: record.endsAs == nil, button("Cancel job", "cancel", id))\(if: waits, button("Run now", "run now", id, isPrimary: true))"
     }
 
     private func editor(_ record: JobRecord) -> HTML {
@@ -209,6 +211,7 @@ extension DashboardPages {
             <label><span>What happened\(with: step, { " in the step \($0, max: 200)" })?</span>\
             <select name='decision' required><option></option>
             <option value='succeeded'>It took effect</option>
+            \(with: step, { _ in "<option value='skipped'>No effect: let the job go on</option>" })\
             <option value='discarded'>No effect: discard \(step == nil ? "it" : "the job")</option></select></label>
             <label>Result as JSON, if it took effect<input name='output'></label><label>Reason<input name='reason' maxlength='400'></label>
             """
@@ -274,9 +277,11 @@ extension DashboardPages {
             question +=
                 "\nDo this only if it had no effect. Its group goes on, and jobs that need it to succeed are cancelled. Steps that have an undo are undone."
         } else if decision == "skipped" {
-            question += "\nThe job goes on without it, and never undoes it. If a deploy has only renamed it, its effect happens again."
+            question +=
+                "\nThe job goes on, and does not undo it. If it has no result or a new name, and the handler reaches it, it runs again."
         } else if let undone = step.flatMap({ StepUndo.step(undoneBy: $0) }) {
-            question = "Is the step '\(undone)' undone?\nThe fleet then does not run its undo, and goes on with the others."
+            question =
+                "Is the step '\(undone)' undone?\nThe fleet then does not run its undo, and goes on with the others."
         } else if output == nil {
             question +=
                 step == nil
@@ -297,7 +302,8 @@ extension DashboardPages {
         ) {
             let undoes = try await store.countWithUndos([job]) > 0
             return try await store.dropDiscarded([job]) > 0
-                ? "The job was removed from the failures.\(undoes ? " It now undoes its steps." : "")" : "The job was no longer among the failures."
+                ? "The job was removed from the failures.\(undoes ? " It now undoes its steps." : "")"
+                : "The job was no longer among the failures."
         }
     }
 }

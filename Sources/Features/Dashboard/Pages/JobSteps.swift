@@ -37,7 +37,8 @@ extension DashboardPages {
                 return TimelineTable.Row(name: "\(name, max: 200)", state: state, lanes: [[span]], depth: 1)
             }
             let notes = StepRecord.notes(on: RawJSON(unchecked: step.document)).map { "· \($0) " }.joined()
-            let details: HTML = "\(step.kind.rawValue) \(target(of: step)) \(notes, max: 300)\(end(of: step))\(result(of: step))"
+            let details: HTML =
+                "\(step.kind.rawValue) \(target(of: step)) \(notes, max: 300)\(end(of: step))\(result(of: step))"
             return TimelineTable.Row(
                 name: "\(name, max: 200) <small>\(details)</small>", state: .state(step.shownState), lanes: [[span]],
                 depth: 1)

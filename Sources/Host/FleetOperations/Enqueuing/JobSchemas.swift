@@ -181,7 +181,8 @@ extension JSONSchema {
                 ["succeeded", "discarded", "cancelled"],
                 "Only for a job that winds down: its state when its children have ended and its undos have run."),
             "outstanding_undos": .integer(
-                "Only for a job that has failed or winds down: its steps that have an undo, and are not undone.", in: 1...Int.max),
+                "Only for a job that has failed or winds down: its steps that have an undo, and are not undone.",
+                in: 1...Int.max),
             "step_count": .integer(in: 1...Int.max),
             "steps": .array(
                 of: .step, "At most 50: those that it waits for or that need an operator, and the latest others."),
@@ -228,21 +229,28 @@ extension JSONSchema {
             "number": .integer("Steps are numbered when they are first written.", in: 1...Int.max), "name": .string(),
             "kind": .choice(["step", "sleep", "signal", "call", "all", "first"]),
             "state": .choice(
-                ["running", "started", "retrying", "waiting", "succeeded", "failed", "timed-out", "withdrawn", "again", "skipped", "erased", "too-large", "removed"],
-                "`started`: it must not be repeated, and has no result. `again`: a retry runs it again."), "started_at": .string(),
+                [
+                    "running", "started", "retrying", "waiting", "succeeded", "failed", "timed-out", "withdrawn",
+                    "again", "skipped", "erased", "too-large", "removed",
+                ],
+                "`started`: it must not be repeated, and has no result. `again`: a retry runs it again."),
+            "started_at": .string(),
         ],
         optional: [
             "output_hidden": .boolean(
                 "It has an output that you cannot see. That of a call also needs the right to see the child."),
             "signal": .string(), "child": .string("The job that it calls, as SUBSYSTEM/KEY."), "until": .string(),
             "finished_at": .string(),
-            "output": .any("The result or the error of the step or the child, the payload of the signal, or the branch of a group."),
+            "output": .any(
+                "The result or the error of the step or the child, the payload of the signal, or the branch of a group."
+            ),
             "undo": .choice(["on-cancel", "on-failure"], "It has an undo, which is recorded as the step `undo:NAME`."),
             "undone": .boolean("Its undo has succeeded."),
             "skipped": .boolean("The job goes on without it, and does not undo it."),
             "in_doubt": .boolean("A try without a result may have taken effect."),
             "failures": .integer("How often its body has thrown an error.", in: 1...Int.max),
-            "max_attempts": .integer("Its own number of attempts."), "within": .string("The step in whose body it runs."),
+            "max_attempts": .integer("Its own number of attempts."),
+            "within": .string("The step in whose body it runs."),
             "output_start": .string("In a job's record, instead of an output of more than 4,096 bytes."),
             "output_bytes": .integer(),
         ]

@@ -51,13 +51,18 @@ extension RetryPlan.Line {
         let cause = RetryAdvice.cause(reason, other: other)
         let text: String
         switch line.action {
+        case .run where line.isStep && reason == "undone":
+            text =
+                "Runs again: \(what), which \(line.count == 1 ? "was" : "were") undone. Such a step gets a new idempotency key."
         case .run where line.isStep:
             text = "Goes on with: \(what), which \(line.count == 1 ? "has" : "have") no result yet."
         case .run where reason == "undoing":
             text = "Goes on undoing its steps: \(what). It still ends as was decided."
         case .run: text = "Runs again: \(what)\(reason.isEmpty ? "" : ", although \(cause)")."
         case .repeat:
-            let keys = line.isStep && reason != "started" ? " A repeated step gets a new idempotency key." : ""
+            let keys =
+                line.isStep && reason != "started"
+                ? " A repeated step gets a new idempotency key, unless its effect is unknown." : ""
             text = "Repeats: \(what), \(each)with this risk: \(Self.risk(of: line, other: other)).\(keys)"
         case .keep where reason == "clean-up":
             text = "Keeps: \(what) for clean-up. A clean-up job runs again only if you name it to repeat."
@@ -88,7 +93,7 @@ extension RetryPlan.Line {
         case "not-needed": "it was skipped; it waits again, and runs if it is needed"
         case "discarded" where !line.isStep, "cancelled" where !line.isStep:
             "it starts over with new idempotency keys, and keeps none of its steps"
-        case "failed", "timed-out", "cancelled":
+        case "failed", "timed-out", "withdrawn":
             "if the handler went on after it, for example with a refund, the steps after it are kept and not undone. "
                 + "If they undid earlier steps, name those too"
         default: "its effect happens a second time"

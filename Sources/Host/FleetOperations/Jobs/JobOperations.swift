@@ -94,7 +94,10 @@ package struct ChangedJob: Codable, Sendable {
 extension JSONSchema {
     static let changedJob = JSONSchema.of(
         ChangedJob.self,
-        ["state": .jobState, "step": "The first step that is `started`, and so must be resolved next.", "ends_as": "Its final state, if it winds down."]
+        [
+            "state": .jobState, "step": "The first step that is `started`, and so must be resolved next.",
+            "ends_as": "Its final state, if it winds down.",
+        ]
     ).named("ChangedJob")
 }
 
@@ -187,7 +190,8 @@ package struct CancelJob: ChangingOperation {
         returns: .of(Answer.self, ["outcome": .choice(["cancelled", "noted", "requested"])]).named("Cancellation"),
         statuses: [
             200: "`cancelled`: the job will not run. `noted`: the job is not known yet.",
-            202: "`requested`: its handler is being cancelled, or the job winds down: it stops its children and undoes its steps.",
+            202:
+                "`requested`: its handler is being cancelled, or the job winds down: it stops its children and undoes its steps.",
         ], errors: [404, 409])
     /// The ledger stores at most this many characters.
     private static let reasonMax = 500
@@ -227,7 +231,8 @@ package struct CancelJob: ChangingOperation {
         guard answer != .finished else {
             if try await context.store.stoppedJob(job)?.isIndeterminate == true {
                 throw Problem.wrongState(
-                    "\(job) has already finished as indeterminate; to decide about it, see: \(shell: "gaia job explain \(job)")")
+                    "\(job) has already finished as indeterminate; to decide about it, see: \(shell: "gaia job explain \(job)")"
+                )
             }
             throw Problem.wrongState("\(job) has already finished; to see its result: \(shell: "gaia job show \(job)")")
         }
@@ -237,7 +242,8 @@ package struct CancelJob: ChangingOperation {
 
     package func outcome(of answer: Answer) -> String? {
         answer.outcome == CancelAnswer.requested.rawValue
-            ? "The job ends when its handler and its children have stopped, and its steps are undone." : "The job was cancelled."
+            ? "The job ends when its handler and its children have stopped, and its steps are undone."
+            : "The job was cancelled."
     }
 
     package func response(_ answer: Answer) throws -> Response {

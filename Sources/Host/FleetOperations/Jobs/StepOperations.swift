@@ -37,11 +37,13 @@ package struct ListSteps: FleetOperation {
             "name": .string("Only the step with this name.", length: 1...205, pattern: #"^[^\u0000-\u001f\u007f/]+$"#),
             "after": .integer("The `next` of the last page.", in: 0...Int(Int32.max)),
             "record": .boolean(
-                "Return the steps in `recorded`, for a replay in a test. You need `read:TYPE` for the job and for the jobs that it has called."),
+                "Return the steps in `recorded`, for a replay in a test. You need `read:TYPE` for the job and for the jobs that it has called."
+            ),
         ],
         notes: [
             "steps": .array(of: .step),
-            "recorded": .object("With `record`: the steps by name, as in the claim of a pull worker. `steps` is empty then."),
+            "recorded": .object(
+                "With `record`: the steps by name, as in the claim of a pull worker. `steps` is empty then."),
         ], statuses: [410: "`details_removed`: retention has removed them."],
         errors: [404])
     let subsystem, key: String
