@@ -72,7 +72,7 @@ class Record:
         if recorded != name:
             self.former_names |= {name: recorded, UNDO + name: UNDO + recorded}
         step = self.steps.get(recorded)
-        if step and step["kind"] != kind:
+        if step and step["kind"] != kind and step["state"] not in ("again", "skipped"):
             raise self.flaw("step.invalid", f"'{recorded}' was a {step['kind']} in an earlier attempt; choose another name")
         if recorded != name and name in self.early_keys and not has_ended(step):
             advice = f"write job.step_key('{name}', formerly='{formerly}'), or ask for the key inside the body"

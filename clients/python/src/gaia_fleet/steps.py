@@ -374,6 +374,9 @@ class Steps:
         self.check(scope)
         if scope.is_stopped:
             await self.park(scope, STOPPED)
+        if record.steps.get(name, {}).get("state") == "withdrawn":  # The ledger would not record its result.
+            advice = "keep it in its branch of job.all or job.first, or give it another name"
+            raise record.flaw("step.invalid", f"the step '{name}' was withdrawn when its branch was stopped; {advice}")
         if must_hold and (unreached := record.in_order(record.unreached)):
             outcome = failed("unsafe", "step.skipped", self.explain_skip(unreached[0], name), step=unreached[0])
             self._end_attempt(scope, Ending(Rank.SKIP, outcome))
