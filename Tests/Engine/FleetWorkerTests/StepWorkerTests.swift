@@ -176,26 +176,25 @@ struct StepWorkerTests {
 
     @Test(
         "The ledger decides whether an at-most-once step has a result, also if the worker has not heard of it",
-        arguments: [("record", #""paid""#, 1, 2), ("forget", "1", 2, 1)])
-    func unheardWrite(verb: String, value: String, charges: Int, attempt: Int) async throws {
+        arguments: [("record", #""paid""#, 1), ("forget", "1", 2)])
+    func unheardWrite(verb: String, value: String, charges: Int) async throws {
         try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
             let (bank, pool) = (Bank(), fleet.store.pool)
             let charging = Work.definition(Recorder()) { _, context in
                 try await context.step("charge", isRepeatable: false) {
                     _ = try await bank.charge(Order())
-                    if context.attempt > 1 { return "paid" }
+                    if bank.charges.value > 1 { return "paid" }
                     // Simulates a write that commits after the worker has timed out.
                     try await pool.script(
                         #"select gaia.write_step('test', 'k', \#(context.token), '\#(verb)', 'charge', '\#(value)', 0, false)"#
                     )
-                    throw CancellationError()
+                    throw ClaimLost("the database does not answer")
                 }
             }
             try await fleet.addWorker([charging])
             try await fleet.enqueue(Work(), key: "k")
             let reply = try await fleet.mailbox.reply("k")
-            // The attempts start again when a step ends.
-            #expect((reply.outcome, reply.attempt, bank.charges.value) == ("succeeded", attempt, charges))
+            #expect((reply.outcome, reply.attempt, bank.charges.value) == ("succeeded", 1, charges))
         }
     }
 

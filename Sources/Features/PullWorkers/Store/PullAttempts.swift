@@ -72,7 +72,8 @@ package struct PulledAttempt: EndingAttempt, Sendable {
         var failure: JobFailure?
         if case .failed(let given) = outcome { failure = given }
         // After the deadline, the job must wind down. It would not if it were discarded for another reason.
-        let isLastFailure = failure != nil && (failure?.kind == .permanent || ownership.attempt >= ownership.attemptsMax)
+        let isLastFailure =
+            failure != nil && (failure?.kind == .permanent || ownership.attempt >= ownership.attemptsMax)
         if isOverdue, interruption == nil, stepRetry != nil || isLastFailure { interruption = .deadline }
         let reason = failure?.message ?? (hasStartedFailed ? "its body has failed" : "its attempt has ended")
         // After a failure or a release, a step beside the wait may have no result. The wait may depend on that step.
