@@ -74,7 +74,8 @@ struct RolesTests {
                 #expect(try await !isRefused(Self.writable + calls, application))
                 #expect(try await isRefused("select from gaia.signal", application))
                 _ = try await ledger.store.followWakes(atMost: 10, term: ledger.store.beginTerm(name: "d"))
-                #expect(try await steps.finishedSteps(of: id.identity).count == 2)
+                let answers = try await steps.recordedSteps(of: id.identity).values.map { $0.answer }
+                #expect(answers.count == 2 && !answers.contains(.waiting))
             }
         }
     }
