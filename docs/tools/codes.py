@@ -36,7 +36,8 @@ def literal_codes(callee: str) -> set[str]:
 
 def job_codes() -> set[str]:
     codes = literal_codes("JobFailure|UpstreamResult")
-    codes |= set(find(r'\(\.(?:permanent|transient|unsafe), "([\w.-]+)"', "Steps.swift"))
+    codes |= set(find(r'\(\.(?:permanent|transient|unsafe), "([\w.-]+)"', "StepError.swift"))
+    codes |= set(find(r"'(undo\.\w+)'", "winding.functions.sql"))
     codes |= set(find(r'code\.isEmpty \? "(\w+)"', "JobFailure.swift"))
     codes |= set(find(r"'code', '([\w.-]*\w)',", "*.sql"))
     codes |= set(find(r"new_error\('\w+', '([\w.-]+)'", "*.sql"))

@@ -144,7 +144,7 @@ extension RetryAdvice {
             first = "Declare in the handler what the deploy has changed, or deploy the old code again."
             options = [
                 try await retryCommand(job).map { "Then: \($0)" },
-                "If the step is gone for good, and has not only been renamed: \(resolve(step, as: "skipped"))",
+                "If the step is gone for good, has no new name, and needs no undo: \(resolve(step, as: "skipped"))",
             ]
         }
         if !namesCommands { options = [] }

@@ -32,7 +32,8 @@ struct JobRetryOptions: ParsableArguments {
     @Option(
         name: .customLong("repeat"),
         help: ArgumentHelp(
-            "A step that runs again, with a new idempotency key. You can name several.", valueName: "step"))
+            "A step that runs again, with a new idempotency key unless its effect is unknown. You can name several.",
+            valueName: "step"))
     var steps: [String] = []
     @OptionGroup var consent: RetryConsent
 

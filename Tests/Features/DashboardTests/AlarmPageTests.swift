@@ -89,6 +89,34 @@ struct AlarmPageTests {
         }
     }
 
+    @Test("The pages name a job whose undo has failed, and take the decision that it was undone by hand", .long)
+    func failedUndo() async throws {
+        let definition = Work.definition(Recorder()) { _, context in
+            let payment: Int = try await context.step("charge") {
+                4711
+            } undo: { (_: Int) in
+                throw JobFailure(.permanent, code: "bank.closed", message: "closed")
+            }
+            try await context.sleep("cool-off", for: .seconds(86_400))
+            return String(payment)
+        }
+        try await HTTPFleet.use(definitions: [definition], settings: Self.patient) { web in
+            try await web.fleet.enqueue([try Job(Work(), key: "k")])
+            try await eventually("the job to wait") { try await web.fleet.job("k")?.wait == "sleeping" }
+            try await Visitor.use(web.url) { visitor in
+                try await visitor.open("/job?id=test/k", showing: "has an undo")
+                try await visitor.act("Cancel job", "its steps are undone")
+                try await eventually("the undo to fail") { try await web.fleet.job("k")?.state == "indeterminate" }
+                try await visitor.open("/", showing: "the undo of its step 'charge' has failed")
+                try await visitor.open("/job?id=test/k", showing: "It cannot finish winding down")
+                try await visitor.act("Undone by hand", "A step was resolved: succeeded")
+                try await eventually("the job to end") { try await web.fleet.job("k")?.state == "cancelled" }
+                try await visitor.open("/job?id=test/k", showing: "It has undone 'charge'.")
+                try await visitor.sees("undone", in: "[aria-label=Timeline]")
+            }
+        }
+    }
+
     @Test("The overview takes the result of a step, and the job's page replaces one that cannot be decoded", .long)
     func stepResult() async throws {
         try await HTTPFleet.use(workers: 0, settings: Self.patient) { web in

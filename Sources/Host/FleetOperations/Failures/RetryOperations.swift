@@ -139,7 +139,7 @@ package struct PlanJobRetry: FleetOperation {
         "patch": .object("Instead of `payload`: members that replace those of the payload."),
         "repeat": .array(
             of: .string(length: 1...205, pattern: #"^[^\u0000-\u001f\u007f/]+$"#),
-            "Steps that run again, each with a new idempotency key. If a name does not fit, the answer is 409.",
+            "Steps that run again, each with a new idempotency key unless its effect is unknown. If a name does not fit, the answer is 409.",
             count: 0...repeatsMax),
         "token": .integer(
             "The `token` of the record. If the job has run since, the answer is 409.", in: 0...(1 << 53) - 1),

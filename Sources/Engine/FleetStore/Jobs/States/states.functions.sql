@@ -2,14 +2,14 @@
 -- write its state. docs/reference/states.md is generated from the three tables below.
 --
 -- | state         | the job
--- | scheduled     | waits for its first attempt, or to go on after a wait
+-- | scheduled     | waits for its first attempt, to go on after a wait, or to wind down before it ends
 -- | retrying      | waits after a failed attempt
 -- | queued        | can start. It is in a queue of the broker, or in the backlog
 -- | running       | is claimed by a worker
 -- | succeeded     | has ended with an output
 -- | discarded     | has ended with a permanent error, or with no attempts left
 -- | cancelled     | was stopped before it could succeed
--- | indeterminate | was interrupted, and is not safe to repeat. An operator must decide
+-- | indeterminate | is not safe to repeat after an interruption, cannot undo a step, or was stopped by a deploy. An operator must decide
 --
 -- | waits_for | the job waits until
 -- | null      | the time in `not_before`
