@@ -35,7 +35,8 @@ select number, name, kind, state, is_awaited, signal, child_subsystem || '/' || 
 from (
     select *, count(*) over () as total
     from (
-        select *, stored, (state = 'waiting' and awaited_by = (select token from gaia.job where subsystem = @subsystem and key = @key)) is true
+        select *, stored,
+            (state = 'waiting' and awaited_by = (select token from gaia.job where subsystem = @subsystem and key = @key)) is true
             as is_awaited
         from gaia.step stored where key = @key and subsystem = @subsystem
     ) step
