@@ -2,7 +2,7 @@ import FleetModel
 
 /// The steps of one job in memory, with the rules and the messages of `gaia.write_step`. Its time passes only when it is skipped.
 package struct InMemorySteps: Sendable {
-    private struct Step {
+    struct Step {
         let name: String
         let kind: StepKind
         let number: Int
@@ -14,16 +14,37 @@ package struct InMemorySteps: Sendable {
         var hasChildRun = false
         /// When it ends without a signal, and how.
         var end: (at: Duration, answer: StepAnswer)?
+        /// When its wait was over, and the signal that it has read.
+        var over: (at: Duration, signal: ScriptEntry?)?
+        var undo: StepUndo?
+        var within: String?
+        var isRepeatable = true
+        var isInDoubt = false
+        var failures = 0
+        var failedBy: Int64?
+        /// Of a group: its chosen branch, and the steps that it has withdrawn.
+        var choice: (branch: Int, withdrawn: [String])?
 
-        var isFinished: Bool { answer != .started && answer != .waiting }
+        var isFinished: Bool {
+            switch answer {
+            case .succeeded, .failed, .timedOut: true
+            default: false
+            }
+        }
+
+        var output: String? { if case .succeeded(let output) = answer { output } else { nil } }
+
+        /// Whether it may have had its effect, although it has no result.
+        var isUncertain: Bool { isInDoubt || answer == .running || answer == .started }
     }
 
     let job: Job
     /// The jobs that wait for this one.
     let callers: [Job]
     private let isRepeatable: Bool
-    private var script: [ScriptEntry]
-    private var steps: [ExactText: Step] = [:]
+    private let attemptsMax: Int
+    var script: [ScriptEntry]
+    private(set) var steps: [ExactText: Step] = [:]
     private var runs: [ExactText: Int] = [:]
     private var (count, bytes) = (0, 0)
     private let crashes: Crashes
@@ -33,86 +54,195 @@ package struct InMemorySteps: Sendable {
     var now = Duration.zero
     /// The last attempt that has ended a step or a wait.
     private(set) var stepEndedBy: Int64?
+    /// The last attempt that has resumed a group.
+    private var resumedBy: Int64?
+    /// Whether the script has cancelled the job at one of its steps.
+    var isCancelled = false
 
     package init(
-        _ job: Job, isRepeatable: Bool, crashes: Crashes = .never, script: [ScriptEntry] = [], callers: [Job] = []
+        _ job: Job, isRepeatable: Bool, attemptsMax: Int = RetryPolicy().attemptsMax, crashes: Crashes = .never,
+        script: [ScriptEntry] = [], callers: [Job] = []
     ) {
+        self.attemptsMax = attemptsMax
         (self.job, self.isRepeatable, self.crashes, self.script, self.callers) = (
             job, isRepeatable, crashes, script, callers
         )
     }
 
-    private var ordered: [Step] { steps.values.sorted { $0.number < $1.number } }
+    var ordered: [Step] { steps.values.sorted { $0.number < $1.number } }
 
-    var recorded: [StepReport] {
+    var reports: [StepReport] {
         ordered.map { step in
-            let (state, output): (StepReport.State, String?) =
+            let state: StepReport.State =
                 switch step.answer {
-                case .succeeded(let output): (.succeeded, output)
-                case .started: (.started, nil)
-                case .failed: (.failed, nil)
-                case .timedOut: (.timedOut, nil)
-                default: (.waiting, nil)
+                case .succeeded: isUndone(step) ? .undone : .succeeded
+                case .started, .running: .started
+                case .retrying, .again: .retrying
+                case .failed: .failed
+                case .timedOut: .timedOut
+                case .withdrawn, .skipped: .withdrawn
+                default: .waiting
                 }
             return StepReport(
-                name: step.name, state: state, output: output.map(RawJSON.init(unchecked:)),
-                runs: runs[ExactText(step.name), default: 0], child: step.child)
+                name: step.name, state: state, output: step.output.map(RawJSON.init(unchecked:)),
+                runs: runs[step.name, default: 0], child: step.child)
         }
     }
 
-    package var finished: [[UInt8]: (kind: StepKind, answer: StepAnswer)] {
-        Dictionary(
-            uniqueKeysWithValues: steps.values.filter(\.isFinished).map { (Array($0.name.utf8), ($0.kind, $0.answer)) })
+    package var recorded: [[UInt8]: RecordedStep] {
+        steps.values.reduce(into: [:]) { rows, step in
+            rows[Array(step.name.utf8)] = RecordedStep(
+                kind: step.kind, answer: step.answer, number: step.number, undo: step.undo, isGuarded: isGuarded(step),
+                branch: step.choice?.branch, within: step.within)
+        }
+    }
+
+    /// As `gaia.is_guarded`. In a test the code does not change, but the names of its steps can, for example with a random part.
+    private func isGuarded(_ step: Step) -> Bool {
+        if StepUndo.step(undoneBy: step.name) != nil || isUndone(step) || step.choice != nil { return false }
+        let outer = sequence(first: step) { $0.within.flatMap { steps[$0] } }.dropFirst().prefix(steps.count)
+        if outer.contains(where: \.isFinished) { return false }
+        switch step.answer {
+        case .withdrawn, .again, .skipped: return false
+        case .waiting: return step.kind != .sleep || step.end.map { $0.at > now } ?? true
+        case .succeeded: return step.undo != nil || !step.isRepeatable
+        default: return step.undo != nil && step.isUncertain
+        }
     }
 
     // MARK: An attempt
 
-    package mutating func write(_ write: StepWrite, step name: String, token: Int64) throws -> StepAnswer {
-        let key = ExactText(name)
-        if case .record = write { runs[key, default: 0] += 1 }
+    package mutating func write(
+        _ write: StepWrite, step name: String, options: StepOptions = StepOptions(), token: Int64
+    )
+        throws -> StepAnswer
+    {
+        let endsBody = write.verb == "record" || write.verb == "fail"
+        if endsBody { runs[name, default: 0] += 1 }
         guard token == self.token else { return .stale }
-        if case .fail = write, let step = steps[key] { return step.answer }
+        if write == .declare || write == .skip { return change(name, write, undo: options.undo) }
         if let flaw = flaw(in: write, step: name) { return .invalid(flaw) }
-        if let step = steps[key], step.kind == .step {
-            // The next use of its name replaces a caught error.
-            if case .failed = step.answer { steps[key] = nil }
-        }
-        if let step = steps[key], step.isFinished {
-            if case .record(let output, _) = write, case .succeeded(let first) = step.answer, step.token == token,
-                first != output
-            {
+        if write == .resume { return resume(name) }
+        if let step = steps[name], step.isFinished || step.answer == .withdrawn {
+            if case .record(let output, _) = write, let first = step.output, step.token == token, first != output {
                 return .repeated(output: first)
             }
             return step.answer
         }
-        var step = steps[key] ?? Step(name: name, kind: write.kind, number: count + 1, answer: .waiting, token: token)
+        if endsBody, takeCancellation(.during, of: name) { return crash() }
+        var step = steps[name] ?? Step(name: name, kind: write.kind, number: count + 1, answer: .waiting, token: token)
+        (step.undo, step.within) = (options.undo ?? step.undo, options.within ?? step.within)
         switch write {
         case .forget:
-            steps[key] = nil
+            step.answer = .again
+            steps[name] = step.failures > 0 || step.isInDoubt ? step : nil
             return .forgotten
         case .record(let output, _):
-            if crashes == .beforeEachRecord, runs[key] == 1 { return crash() }
-            step.answer = .succeeded(output: output)
-        case .start: step.answer = .started
-        case .fail(let error): step.answer = .failed(error: error)
+            if crashes == .beforeEachRecord, runs[name] == 1 { return crash() }
+            (step.answer, step.isInDoubt) = (.succeeded(output: output), false)
+        case .start:
+            if step.failedBy == token { return step.answer }
+            step.isInDoubt = step.isInDoubt || step.answer == .running && step.token != token
+            step.isRepeatable = options.isRepeatable && isRepeatable
+            step.answer = step.isRepeatable ? .running : .started
+        case .fail(let failure):
+            if step.failedBy == token { return step.answer }
+            fail(&step, with: failure, options)
         case .sleep(let time): step.end = step.end ?? (now + time, .succeeded(output: "null"))
         case .signal(let signal, let time):
-            if steps[key] == nil { step.end = time.map { (now + $0, .timedOut) } }
+            if steps[name] == nil { step.end = time.map { (now + $0, .timedOut) } }
             step.signal = signal
         case .call(let document):
             let child = try step.child ?? self.child(document, step: name)
             if let flaw = flaw(inChild: child) { return .invalid("the step '\(name)' cannot call its job: \(flaw)") }
             step.child = child
+        case .stop(let branch, let names): choose(branch, withdrawing: names, in: &step)
+        case .first(let names):
+            guard let winner = winner(among: names) else { return .waiting }
+            let losers = names.indices.filter { $0 != winner }.map { names[$0] }
+            for loser in losers { reopen(loser) }
+            choose(winner, withdrawing: losers, in: &step)
+        case .declare, .skip, .resume: break
         }
-        if step.answer == .waiting { endWait(&step) }
+        (step.token, count) = (token, max(count, step.number))
+        if [.sleep, .signal, .call].contains(step.kind) {
+            step.answer = .waiting
+            steps[name] = step
+            if takeCancellation(.during, of: name) { return crash() }
+            endWait(&step)
+        }
         step.awaitedBy = step.answer == .waiting ? token : nil
-        if case .succeeded(let output) = step.answer, step.kind != .sleep { bytes += output.utf8.count }
-        count = max(count, step.number)
-        steps[key] = step
+        if step.kind != .sleep { bytes += step.output?.utf8.count ?? 0 }
+        steps[name] = step
         guard write.ends(with: step.answer) else { return step.answer }
         stepEndedBy = token
-        return crashes == .afterEachStep ? crash() : step.answer
+        return takeCancellation(.after, of: name) || crashes == .afterEachStep ? crash() : step.answer
     }
+
+    /// As `gaia.failed_step`.
+    private func fail(_ step: inout Step, with failure: JobFailure, _ options: StepOptions) {
+        let hadNoEffect = options.hadNoEffect && failure.kind != .unsafe
+        (step.failures, step.failedBy) = (step.failures + 1, token)
+        step.isInDoubt = !hadNoEffect || step.isInDoubt && failure.kind != .permanent
+        step.answer =
+            if failure.kind == .unsafe || !hadNoEffect && !(step.isRepeatable && isRepeatable) {
+                .started
+            } else if failure.kind == .permanent || step.failures >= options.attemptsMax ?? attemptsMax {
+                .failed(error: StepWrite.fail(failure).value ?? "{}")
+            } else {
+                .retrying(failures: step.failures)
+            }
+    }
+
+    private mutating func change(_ name: String, _ write: StepWrite, undo: StepUndo?) -> StepAnswer {
+        if write == .declare {
+            steps[name]?.undo = undo
+        } else if steps[name]?.isFinished == false {
+            steps[name]?.answer = .skipped
+        }
+        return steps[name]?.answer ?? .skipped
+    }
+
+    // MARK: Groups
+
+    private mutating func choose(_ branch: Int, withdrawing names: [String], in group: inout Step) {
+        withdraw(names)
+        group.choice = (branch, names)
+        group.answer = .succeeded(output: #"{"branch":\#(branch)}"#)
+    }
+
+    private mutating func resume(_ group: String) -> StepAnswer {
+        for name in steps[group]?.choice?.withdrawn ?? [] where steps[name]?.answer == .withdrawn {
+            steps[name]?.answer = .again
+        }
+        (steps[group], resumedBy) = (nil, token)
+        return .waiting
+    }
+
+    private func winner(among names: [String]) -> Int? {
+        names.indices.compactMap { index in steps[names[index]]?.over.map { ($0.at, index) } }.min { $0 < $1 }?.1
+    }
+
+    /// Makes a wait that has lost look as if it had never been over. A call that has succeeded has had its effect, so it stays.
+    private mutating func reopen(_ name: String) {
+        guard var step = steps[name], step.kind != .call || step.output == nil else { return }
+        if let signal = step.over?.signal { script.insert(signal, at: 0) }
+        (step.answer, step.over) = (.waiting, nil)
+        steps[name] = step
+    }
+
+    /// Children stop at once here. One that has succeeded by now stays so.
+    mutating func withdraw(_ names: [String]) {
+        for name in names {
+            guard var step = steps[name], !step.isFinished, step.answer != .started else { continue }
+            if step.kind == .call { endWait(&step) }
+            (step.isInDoubt, step.awaitedBy) = (step.isUncertain, nil)
+            if step.output == nil { step.answer = .withdrawn }
+            steps[name] = step
+        }
+    }
+
+    // MARK: Waits
 
     private mutating func crash() -> StepAnswer {
         token += 1
@@ -122,9 +252,9 @@ package struct InMemorySteps: Sendable {
     private mutating func endWait(_ step: inout Step) {
         if let signal = nextSignal(for: step), signal.at <= min(now, step.end?.at ?? now) {
             step.answer = .succeeded(output: signal.payload)
-            script.remove(at: signal.index)
+            step.over = (signal.at, script.remove(at: signal.index))
         } else if let end = step.end, end.at <= now {
-            step.answer = end.answer
+            (step.answer, step.over) = (end.answer, (end.at, nil))
         }
     }
 
@@ -144,7 +274,7 @@ package struct InMemorySteps: Sendable {
         case .signal(let signal, let span):
             if let flaw = StepLimit.flaw(inName: signal) { return flaw }
             time = span ?? .zero
-        case .record, .start, .forget, .fail, .call: break
+        case .record, .start, .forget, .fail, .call, .declare, .skip, .stop, .resume, .first: break
         }
         let step = steps[ExactText(name)]
         let flaw: String? =
@@ -154,7 +284,7 @@ package struct InMemorySteps: Sendable {
                 nil
             } else if case .forget = write {
                 nil
-            } else if write.kind != .step, !isRepeatable {
+            } else if write.kind != .step, write.kind != .all, !isRepeatable {
                 "cannot wait, because the job is not repeatable and would start again; make the job repeatable, and mark single steps instead"
             } else if time < .zero || time > .days(3_660) {
                 "needs a time from 0 to 10 years"
@@ -226,7 +356,8 @@ package struct InMemorySteps: Sendable {
 
     /// When the first wait of the attempt is over; nil if none ever is.
     var due: Duration? {
-        steps.values.filter { $0.awaitedBy == token }.flatMap { [$0.end?.at, nextSignal(for: $0)?.at] }
+        if resumedBy == token { return now }
+        return steps.values.filter { $0.awaitedBy == token }.flatMap { [$0.end?.at, nextSignal(for: $0)?.at] }
             .compactMap(\.self).min().map { max($0, now) }
     }
 
@@ -236,12 +367,18 @@ package struct InMemorySteps: Sendable {
     /// Applies the script's decisions about such steps, each once. Returns whether the job can go on.
     mutating func resolve() -> Bool {
         guard started != nil else { return false }
-        for (index, entry) in zip(script.indices, script) {
-            let key = ExactText(entry.name)
-            guard case .resolution(let output) = entry.content, steps[key]?.answer == .started else { continue }
-            if let output { steps[key]?.answer = .succeeded(output: output) } else { steps[key] = nil }
+        while let name = started { if !resolve(name) { return false } }
+        return true
+    }
+
+    /// Returns false if the script has no decision about this step.
+    mutating func resolve(_ name: String) -> Bool {
+        for (index, entry) in zip(script.indices, script) where ExactText(entry.name) == ExactText(name) {
+            guard case .resolution(let output) = entry.content, var step = steps[name] else { continue }
+            (step.answer, step.isInDoubt, step.failures) = (output.map { .succeeded(output: $0) } ?? .again, false, 0)
+            steps[name] = step
             script.remove(at: index)
-            return started == nil || resolve()
+            return true
         }
         return false
     }

@@ -19,9 +19,9 @@ import Synchronization
 /// ```
 public struct JobRunner: Sendable {
     private let definitions: [JobDefinition]
-    private let timeout: Duration?
-    private let locks: any JobLocks
-    private let limits: any JobLimits
+    let timeout: Duration?
+    let locks: any JobLocks
+    let limits: any JobLimits
 
     /// How often a job can wait for a limit, and how long each time.
     private static let limitWaitsMax = 100
@@ -49,7 +49,8 @@ public struct JobRunner: Sendable {
     ///   - options: the job's deadline, attempts, backoff and subject.
     ///   - upstream: the results that the handler can read with `context.upstream`, `forEachUpstream` and `upstreamFailures`.
     ///   - crashes: where its worker crashes.
-    ///   - script: its signals, the answers to its calls, and decisions about indeterminate steps. Any other call runs its child.
+    ///   - script: its signals, the answers to its calls, its cancellation, and decisions about indeterminate steps. Any other call
+    ///     runs its child, to its end, even if the job stops waiting for it earlier.
     /// - Throws: `FleetClientError` if a client would not send the job, or a worker would reject it; `CancellationError`. `LimitError` if
     ///   the job would wait for a limit for more than five seconds, or a hundred times.
     public func run<Parameters: JobParameters>(
@@ -61,7 +62,7 @@ public struct JobRunner: Sendable {
         let course = try await run(job, workflows, crashes: crashes, script: script)
         return JobRun(
             state: course.result.state, attempts: course.attempts, progress: course.progress, logs: course.logs,
-            enqueued: workflows.enqueued, steps: course.steps.recorded, skippedTime: course.steps.now,
+            enqueued: workflows.enqueued, steps: course.steps.reports, skippedTime: course.steps.now,
             result: course.result)
     }
 
@@ -83,26 +84,41 @@ public struct JobRunner: Sendable {
         let timeout = timeout ?? definition.timeout
         let progress = Shared<[JobProgress]>([])
         var logs: [[JobLogLine]] = []
+        let attemptsMax = job.attemptsMax ?? policy.attemptsMax
         let memory = Shared(
-            InMemorySteps(job, isRepeatable: prepared.isRepeatable, crashes: crashes, script: script, callers: callers))
+            InMemorySteps(
+                job, isRepeatable: prepared.isRepeatable, attemptsMax: attemptsMax, crashes: crashes, script: script,
+                callers: callers))
         var ledger: InMemorySteps { memory.value.withLock { $0 } }
         // A fixed seed gives the same jitter in each run of a test.
         var random = SplitMix64(seed: 1)
         var (attempt, age, worked, settlements) = (1, Duration.zero, Duration.zero, [Settlement]())
-        var remaining: Duration? { job.deadline.map { $0 - worked - ledger.now } }
-        func skip(_ time: Duration) { memory.value.withLock { $0.now += time } }
+        var windDown: WindDown?
+        var remaining: Duration? { windDown == nil ? job.deadline.map { $0 - worked - ledger.now } : nil }
+        var untilCancel: Duration? { windDown == nil ? ledger.cancelTime.map { max($0 - ledger.now, .zero) } : nil }
+        func skip(_ time: Duration) {
+            let time = min(time, untilCancel ?? time)
+            memory.value.withLock { $0.now += time }
+        }
         func settle(_ outcome: Outcome) -> Settlement {
-            let settlement = Settlement(
-                outcome, attempt: attempt, attemptsMax: job.attemptsMax ?? policy.attemptsMax, age: age, policy: policy,
-                using: &random)
-            settlements.append(settlement)
-            return settlement
+            Settlement(outcome, attempt: attempt, attemptsMax: attemptsMax, age: age, policy: policy, using: &random)
+        }
+        /// Begins to wind down, or goes on with it. Returns whether the job has ended.
+        func hasWoundDown(_ next: WindDown, hasReplayed: Bool = false) -> Bool {
+            (windDown, age) = (next, .zero)
+            guard let end = memory.value.withLock({ next.end(&$0, hasReplayed: hasReplayed) }) else {
+                attempt = 1
+                return false
+            }
+            settlements.append(end)
+            return true
         }
         // This ends, because each round uses an attempt or an entry of the script, makes the job older, gets further in its
         // steps, or counts as a wait for a limit.
         attempts: for token in Int64(1)... {
+            if untilCancel == .zero, hasWoundDown(.cancelled) { break }
             memory.value.withLock { $0.token = token }
-            let steps = AttemptLedger.steps(in: memory, token: token)
+            let steps = AttemptLedger.steps(in: memory, token: token, undoReason: windDown?.reason)
             let log = Shared(AttemptLog())
             let context = JobContext(
                 type: job.type, key: job.key, attempt: attempt, token: token,
@@ -124,6 +140,14 @@ public struct JobRunner: Sendable {
             }
             let settlement = settle(outcome)
             if !hasEndedStep { age += took }
+            if [.succeeded, .discarded, .cancelled].contains(settlement.state) {
+                let isLate = settlement.failure?.code == "deadline"
+                if windDown != nil || isLate || settlement.state == .discarded && ledger.undoesAfterFailure {
+                    if hasWoundDown(windDown ?? WindDown(settlement), hasReplayed: windDown != nil) { break }
+                    continue
+                }
+            }
+            settlements.append(settlement)
             switch settlement {
             case .retry(_, let delay, let spendsAttempt):
                 (attempt, age) = (attempt + (spendsAttempt ? 1 : 0), age + delay)
@@ -133,11 +157,13 @@ public struct JobRunner: Sendable {
                 skip(delay)
             case .suspend:
                 try await answerCalls(of: memory)
-                let pause = ledger.due.map { $0 - ledger.now }
+                let pause = [ledger.due.map { $0 - ledger.now }, untilCancel].compactMap(\.self).min()
                 if let remaining, pause ?? remaining >= remaining {
                     skip(max(remaining, .zero))
-                    _ = settle(Outcome.suspended.after(.deadline, timeout: timeout))
-                    break attempts
+                    if hasWoundDown(WindDown(settle(Outcome.suspended.after(.deadline, timeout: timeout)))) {
+                        break attempts
+                    }
+                    continue
                 }
                 guard let pause else { break attempts }
                 age = .zero
@@ -194,7 +220,7 @@ public struct JobRunner: Sendable {
         }
     }
 
-    private func prepare(_ job: Job) throws -> (JobDefinition, JobDefinition.Prepared) {
+    func prepare(_ job: Job) throws -> (JobDefinition, JobDefinition.Prepared) {
         func rejected(_ reason: String, _ message: String) -> FleetClientError {
             .rejected(job.identity, reason: reason, message: message)
         }
@@ -213,7 +239,7 @@ public struct JobRunner: Sendable {
     /// Runs one attempt.
     ///
     /// - Parameter remaining: the time until the job's deadline.
-    private func call(
+    func call(
         _ job: JobDefinition.Prepared, _ context: JobContext, _ steps: AttemptSteps, timeout: Duration,
         remaining: Duration?
     ) async throws -> Outcome {
@@ -252,7 +278,7 @@ public struct JobRun<Parameters: JobParameters>: Sendable {
     /// The final state, or `scheduled` if the job waits in a step for something that never comes.
     public let state: JobState
     /// What the worker's rules decided after each call of the handler, in order. A crash is listed only if it makes the job
-    /// indeterminate.
+    /// indeterminate. If the job winds down, its end is listed once, after the attempts of its undos.
     public let attempts: [Settlement]
     /// All progress that the handler reported.
     public let progress: [JobProgress]
@@ -295,28 +321,28 @@ private struct AttemptLedger: StepLedger {
     let onCrash: @Sendable () -> Void
 
     /// A handler cannot be killed. So after a crash its step throws, and no further step begins.
-    static func steps(in memory: Shared<InMemorySteps>, token: Int64) -> AttemptSteps {
+    static func steps(in memory: Shared<InMemorySteps>, token: Int64, undoReason: String?) -> AttemptSteps {
         struct Weak { weak var steps: AttemptSteps? }
         let own = Shared(Weak())
         let ledger = AttemptLedger(memory: memory, token: token) {
             _ = own.value.withLock(\.steps)?.end(.handedBack, after: nil, timeout: .zero)
         }
-        let steps = AttemptSteps(ledger, hasSteps: token > 1)
+        let steps = AttemptSteps(ledger, hasSteps: token > 1, undoReason: undoReason)
         own.value.withLock { $0.steps = steps }
         return steps
     }
 
-    func finishedSteps() -> [[UInt8]: (kind: StepKind, answer: StepAnswer)] { memory.value.withLock(\.finished) }
+    func recordedSteps() -> [[UInt8]: RecordedStep] { memory.value.withLock(\.recorded) }
 
-    func write(_ write: StepWrite, step name: String) throws -> StepAnswer {
-        let answer = try memory.value.withLock { try $0.write(write, step: name, token: token) }
+    func write(_ write: StepWrite, step name: String, options: StepOptions) throws -> StepAnswer {
+        let answer = try memory.value.withLock { try $0.write(write, step: name, options: options, token: token) }
         if answer == .stale { onCrash() }
         return answer
     }
 }
 
 /// A mutex that closures can capture.
-private final class Shared<Value: Sendable>: Sendable {
+final class Shared<Value: Sendable>: Sendable {
     let value: Mutex<Value>
 
     init(_ value: Value) { self.value = Mutex(value) }

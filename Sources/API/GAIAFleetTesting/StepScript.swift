@@ -10,14 +10,19 @@ public enum Crashes: Sendable {
     case beforeEachRecord
 }
 
-/// What the world outside does for a job in a ``JobRunner``: it sends signals, answers calls, and resolves indeterminate steps.
+/// What the world outside does for a job in a ``JobRunner``: it sends signals, answers calls, cancels the job, and resolves steps.
 public struct ScriptEntry: Sendable {
     enum Content {
         case signal(payload: String, after: Duration)
         case answer(StepAnswer)
         /// Without an output, the step runs again.
         case resolution(output: String?)
+        case cancel(after: Duration)
+        case cancelAtStep(Moment)
+        case giveUp
     }
+
+    enum Moment { case during, after }
 
     /// Of the signal or the step.
     let name: String
@@ -48,31 +53,55 @@ public struct ScriptEntry: Sendable {
         ScriptEntry(name: step, content: .answer(try .child(.discarded, failure)))
     }
 
-    /// If this step becomes indeterminate, says that it has succeeded with this result, as `gaia job resolve` does.
+    /// Cancels the job when this much time has been skipped, unless it has ended by then.
+    public static func cancel(after time: Duration) -> ScriptEntry {
+        ScriptEntry(name: "", content: .cancel(after: time))
+    }
+
+    /// Cancels the job as soon as this step or wait has ended.
+    public static func cancel(after step: String) -> ScriptEntry {
+        ScriptEntry(name: step, content: .cancelAtStep(.after))
+    }
+
+    /// Cancels the job when this wait has begun, or when the body of this step has run and its outcome is not yet recorded.
+    public static func cancel(during step: String) -> ScriptEntry {
+        ScriptEntry(name: step, content: .cancelAtStep(.during))
+    }
+
+    /// If the job fails for good, gives it up, so that its undos run.
+    public static let giveUp = ScriptEntry(name: "", content: .giveUp)
+
+    /// If this step or undo makes the job indeterminate, says that it has succeeded with this result, as `gaia job resolve` does.
     public static func resolve(_ step: String, as output: some Encodable = String?.none) throws -> ScriptEntry {
         ScriptEntry(name: step, content: .resolution(output: try PayloadCoding.encode(output)))
     }
 
-    /// If this step becomes indeterminate, lets it run once more.
+    /// If this step or undo makes the job indeterminate, lets it run once more.
     public static func retry(_ step: String) -> ScriptEntry {
         ScriptEntry(name: step, content: .resolution(output: nil))
     }
 }
 
-/// A step, sleep, signal or call of a job in a ``JobRunner``.
+/// A step, sleep, signal or call of a job in a ``JobRunner``. An undo is a step too, and so is a group that has chosen a branch.
 public struct StepReport: Sendable, Equatable {
     /// How far a step has got.
     public enum State: Sendable {
-        /// It must not be repeated, and has begun without a result.
+        /// It must not be repeated or has an undo, and has begun without a result.
         case started
+        /// Its body has failed, and has attempts left.
+        case retrying
         /// Its wait is not over.
         case waiting
         /// It has a result.
         case succeeded
-        /// Its child has failed. Or its body has thrown an error, and the handler has gone on.
+        /// It has a result, and its undo has succeeded too.
+        case undone
+        /// Its child or its body has failed for good.
         case failed
         /// No signal came in time.
         case timedOut
+        /// It has not ended, and the job no longer needs it: its branch was stopped, or the job has ended.
+        case withdrawn
     }
 
     /// The name that the handler gave it.
@@ -81,7 +110,7 @@ public struct StepReport: Sendable, Equatable {
     public let state: State
     /// Its result; nil unless it has succeeded.
     public let output: RawJSON?
-    /// How often its body has returned. Zero for a wait.
+    /// How often its body has returned or failed. Zero for a wait.
     public let runs: Int
     /// The job that it has called, if it is a call.
     public let child: Job?

@@ -135,7 +135,18 @@ struct StepKitTests {
             ("bad", .signal("x/y", within: nil)), ("self", call(#""payload":{"days":3}"#)),
             ("cycle", call(#""key":"k","payload":{}"#)), ("child", call(#""payload":{}"#)),
             ("child", call(#""payload":{}"#)), ("large", record(text(bytes: bytesMax + 1))),
+            ("busy", .fail(JobFailure(.transient, code: "c", message: "m"))),
+            ("busy", .fail(JobFailure(.transient, code: "c", message: "m"))),
+            ("refused", .fail(JobFailure(.permanent, code: "c", message: "m"))), ("refused", .start()),
+            ("once", .start()), ("once", .fail(JobFailure(.transient, code: "c", message: "m"))), ("unknown", .skip),
         ]
+        if isRepeatable {
+            writes += [
+                ("race", .first(steps: ["later", "three"])), ("race", .first(steps: ["later", "now"])),
+                ("later", .sleep(.zero)),
+                ("group", .stop(branch: 1, steps: ["three"])), ("three", .signal("go", within: nil)),
+            ]
+        }
         writes += (0...StepLimit.totalBytes / bytesMax).map { ("part-\($0)", record(text(bytes: bytesMax))) }
         let (began, done) = (Gate(), Gate())
         let definition = JobDefinition(Order.self, isRepeatable: isRepeatable) { (_, _) -> String in
@@ -157,8 +168,8 @@ struct StepKitTests {
                 #expect(isEqual, "write \(index), of the step '\(name)'")
             }
             let isEqual =
-                try await ledger.finishedSteps(of: job.identity).mapValues(\.answer)
-                == memory.finished.mapValues(\.answer)
+                try await ledger.recordedSteps(of: job.identity).mapValues(\.answer)
+                == memory.recorded.mapValues(\.answer)
             #expect(isEqual)
             #expect(try await ledger.write(.start(), step: "z", of: ClaimID(job.identity, token: 2)) == .stale)
             #expect(try memory.write(.start(), step: "z", token: 2) == .stale)

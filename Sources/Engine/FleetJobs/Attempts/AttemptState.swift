@@ -64,8 +64,6 @@ struct AttemptState {
         var open: Int
         /// The only branch that goes on: it has thrown in an `all`, or has won a `first`.
         var chosen: Int?
-        /// The steps and waits that the other branches do not go on with.
-        var stoppedSteps: [String] = []
         /// For a `first`: the wait of each branch that has reached it.
         var waits: [Int: String] = [:]
     }
@@ -98,7 +96,10 @@ struct AttemptState {
     /// The tasks to resume after the lock is released, each with the error that it gets.
     var resumed: [(continuation: CheckedContinuation<Void, any Error>, error: (any Error)?)] = []
 
-    private var names: Set<ExactText> = []
+    /// The names that this attempt has reached, each with its branch.
+    private var names: [ExactText: Int] = [:]
+    /// Those of them that it can use again.
+    private var freeNames: Set<ExactText> = []
     /// The guarded steps that this attempt has not reached, with their numbers.
     private var unreached: [ExactText: Int] = [:]
     /// The steps whose bodies run, except nested ones, each with its task unless that is the branch's own.
@@ -153,18 +154,18 @@ struct AttemptState {
         Array(sequence(first: self[branch: id]) { $0.owner.map { self[branch: groups[$0.group].parent] } })
     }
 
-    /// The groups around this branch in which another branch was chosen.
-    func groups(stopping id: Int) -> [Int] {
-        ancestry(of: id).compactMap(\.owner).filter { owner in
+    /// Whether another branch was chosen in a group around this one.
+    func isStopped(_ id: Int) -> Bool {
+        ancestry(of: id).compactMap(\.owner).contains { owner in
             groups[owner.group].chosen.map { $0 != owner.index } ?? false
-        }.map(\.group)
+        }
     }
 
-    /// If the branch is stopped, notes that it does not go on with these steps.
-    mutating func isStopped(_ id: Int, at names: [String]) -> Bool {
-        let stopping = groups(stopping: id)
-        for group in stopping { groups[group].stoppedSteps += names }
-        return !stopping.isEmpty
+    /// The names that the branches of a group have reached, except those of the chosen one.
+    func stoppedSteps(of group: Int) -> [String] {
+        names.filter { _, id in
+            ancestry(of: id).compactMap(\.owner).contains { $0.group == group && $0.index != groups[group].chosen }
+        }.keys.sorted().map(\.text)
     }
 
     /// Lets only this branch go on, unless another was chosen before.
@@ -180,13 +181,13 @@ struct AttemptState {
         }
     }
 
-    private mutating func stops(_ waiter: Waiter) -> Bool {
+    private func stops(_ waiter: Waiter) -> Bool {
         switch waiter.reason {
         // The handler must not react to a sibling's error while the effect of this step is unknown.
         case .parked(let ending) where ending.rank == .indeterminate: false
         // A step that is in progress is not interrupted.
         case .guardedSteps(outer: .some): false
-        case .parked, .guardedSteps, .winner: isStopped(waiter.branch, at: [waiter.name])
+        case .parked, .guardedSteps, .winner: isStopped(waiter.branch)
         }
     }
 
@@ -195,14 +196,15 @@ struct AttemptState {
     mutating func expect(guarded steps: [ExactText: Int]) { unreached = steps }
 
     /// Returns false if the attempt has used the name already.
-    mutating func take(_ name: String) -> Bool {
-        guard names.insert(ExactText(name)).inserted else { return false }
+    mutating func take(_ name: String, for branch: Int) -> Bool {
+        guard names[name] == nil || freeNames.remove(ExactText(name)) != nil else { return false }
+        names[name] = branch
         reach(name)
         return true
     }
 
     /// Lets the handler try a step again that has thrown without an outcome.
-    mutating func giveBack(_ name: String) { names.remove(ExactText(name)) }
+    mutating func giveBack(_ name: String) { freeNames.insert(ExactText(name)) }
 
     mutating func reach(_ name: String) {
         progress += 1

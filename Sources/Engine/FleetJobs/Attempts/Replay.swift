@@ -53,9 +53,10 @@ extension AttemptSteps {
             if let reason = state.started[visit.name] {
                 throw StepError.indeterminate(step: visit.name, reason: reason)
             }
-            guard state.attempt.take(visit.name) else { throw StepError.repeated(step: visit.name) }
+            guard state.attempt.take(visit.name, for: place.branch) else { throw StepError.repeated(step: visit.name) }
         }
-        guard let row = visit.row else { return visit }
+        // Such a step begins anew, and its kind can change.
+        guard let row = visit.row, row.answer != .again, row.answer != .skipped else { return visit }
         guard row.kind == kind else {
             throw StepError.invalid(
                 "the step '\(visit.name)' was recorded as a \(row.kind), and is a \(kind) now; give it another name")
@@ -88,7 +89,7 @@ extension AttemptSteps {
         if isWindingDown { throw cancellation }
         let place = place
         let mustHold = try update { state in
-            if place.body == nil, state.attempt.isStopped(place.branch, at: [visit.name]) { throw BranchStopped() }
+            if place.body == nil, state.attempt.isStopped(place.branch) { throw BranchStopped() }
             return visit.isNew && !state.attempt.hasReachedGuardedSteps
         }
         try Task.checkCancellation()
@@ -103,7 +104,6 @@ extension AttemptSteps {
         switch try accepted(answer, step: name) {
         // 'repeated': the body has called gaia.record_step.
         case .succeeded(let output), .repeated(let output): return output
-        case .skipped: return "null"
         case .timedOut: throw StepError.timedOut(step: name)
         case .failed(let text):
             let error = try PayloadCoding.decode(Failure.self, from: Array(text.utf8))
@@ -116,7 +116,7 @@ extension AttemptSteps {
             throw StepError.invalid(
                 "the step '\(name)' was withdrawn when its branch was stopped, and is outside of that branch now; keep the "
                     + "branches of a group in their order, or give the group and its steps other names")
-        case .running, .started, .retrying, .again, .forgotten, .waiting, .stale, .invalid:
+        case .running, .started, .retrying, .again, .skipped, .forgotten, .waiting, .stale, .invalid:
             throw StepError.invalid("the step '\(name)' got the unexpected answer '\(answer)'; run 'gaia doctor'")
         }
     }
@@ -188,7 +188,7 @@ extension AttemptSteps {
         if isWindingDown { return false }
         return try update { state in
             if state.attempt.isClosed, state.attempt.ending != nil { throw JobSuspension() }
-            return state.attempt.groups(stopping: place.branch).isEmpty
+            return !state.attempt.isStopped(place.branch)
         }
     }
 }

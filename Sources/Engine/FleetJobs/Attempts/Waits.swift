@@ -38,7 +38,7 @@ extension AttemptSteps {
         if isWindingDown { throw cancellation }
         let branch = place.branch
         let (name, waits) = try update { state -> (String, [String]?) in
-            if state.attempt.isStopped(branch, at: [wait, state.attempt.groups[group].name]) { throw BranchStopped() }
+            if state.attempt.isStopped(branch) { throw BranchStopped() }
             state.attempt.groups[group].waits[index] = wait
             let race = state.attempt.groups[group]
             return (race.name, race.waits.count < race.count ? nil : race.waits.sorted { $0.key < $1.key }.map(\.value))
@@ -62,15 +62,15 @@ extension AttemptSteps {
         let stoppedBy = visit.row?.answer == .again ? nil : visit.row?.branch
         let (group, results) = await run(branches, of: visit, chosen: stoppedBy)
         try checkOpen(after: results)
-        guard let chosen = group.chosen else { return try results.map { try $0.get() } }
+        guard let chosen = read({ $0.attempt.groups[group].chosen }) else { return try results.map { try $0.get() } }
         var write = StepWrite.resume
         if results.indices.contains(chosen), case .failure(let error) = results[chosen] {
             if visit.recordedEnd != nil { throw error }
-            write = .stop(branch: chosen, steps: Set(group.stoppedSteps.map(ExactText.init)).sorted().map(\.text))
+            write = .stop(branch: chosen, steps: read { $0.attempt.stoppedSteps(of: group) })
         }
         if isWindingDown { throw cancellation }
         let branch = place.branch
-        if update({ $0.attempt.isStopped(branch, at: group.stoppedSteps + [visit.name]) }) { throw BranchStopped() }
+        if read({ $0.attempt.isStopped(branch) }) { throw BranchStopped() }
         // Without the row, a replay could take another branch than the handler does now.
         let answer = try await endingAttemptOnError { try await self.write(write, step: visit.name) }
         guard answer != .waiting, write != .resume, case .failure(let error) = results[chosen] else {
@@ -92,7 +92,9 @@ extension AttemptSteps {
         }
         let (group, results) = await run(branches, of: visit, chosen: winner)
         try checkOpen(after: results)
-        guard let chosen = group.chosen else { throw isWindingDown ? cancellation : BranchStopped() }
+        guard let chosen = read({ $0.attempt.groups[group].chosen }) else {
+            throw isWindingDown ? cancellation : BranchStopped()
+        }
         return try results[chosen].get()
     }
 
@@ -119,7 +121,7 @@ extension AttemptSteps {
 
     /// Runs each branch in a child task until all have ended. No branch is cancelled because of another.
     private func run<Value: Sendable>(_ branches: [Branch<Value>], of visit: Visit, chosen: Int?) async -> (
-        AttemptState.Group, [Result<Value, any Error>]
+        group: Int, results: [Result<Value, any Error>]
     ) {
         let outer = place
         let (group, firstBranch) = update {
@@ -140,7 +142,7 @@ extension AttemptSteps {
             for await result in tasks { results.append(result) }
             return results.sorted { $0.0 < $1.0 }.map(\.1)
         }
-        return (read { $0.attempt.groups[group] }, results)
+        return (group, results)
     }
 
     private func run<Value>(_ branch: Branch<Value>, index: Int, of group: Int, _ visit: Visit) async -> Result<
@@ -166,7 +168,7 @@ extension AttemptSteps {
         branch id: Int, index: Int, of group: Int, _ visit: Visit, _ error: (any Error)?, _ state: inout AttemptState
     ) {
         defer { state.endBranch(id, of: group) }
-        if undoReason != nil || state.isClosed || Task.isCancelled || !state.groups(stopping: id).isEmpty { return }
+        if undoReason != nil || state.isClosed || Task.isCancelled || state.isStopped(id) { return }
         if visit.kind == .all, error != nil { return state.choose(index, of: group) }
         guard state[branch: id].mustWait else { return }
         // The other branches would wait for this one for ever.

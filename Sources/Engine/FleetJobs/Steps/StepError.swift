@@ -20,7 +20,7 @@ public struct JobCancellation: Error, Sendable, Equatable, CustomStringConvertib
     /// What has happened, for people.
     public var description: String { "the job was cancelled: \(reason)" }
 
-    var failure: JobFailure { JobFailure(.permanent, code: "cancelled", message: reason) }
+    package var failure: JobFailure { JobFailure(.permanent, code: "cancelled", message: reason) }
 
     package init(reason: String) { self.reason = reason }
 }

@@ -18,18 +18,23 @@ struct Export: JobParameters {
         let (cover, bundle) = ("\(folder)/cover.png", "\(folder)/orders.bundle")
 
         // The large download runs while the orders are exported and read.
-        async let download = job.call(
-            "download", "network.download.v1",
-            ["url": "\(shop)/api/catalogue.pdf", "path": "\(catalogue)", "credentials": ["shop-api"]])
-        try await signIn(job)
-        try await inAdmin(
-            job, "export",
-            steps: [
-                ["do": "goto", "url": "\(shop)/admin/shop/order/"],
-                ["do": "click", "selector": "#export", "download": ["file": "\(orders)"]],
-            ])
-        let summary = try await remind(job, orders: orders, disputed: try await disputedOrders(job))
-        _ = try await download
+        let (_, summary) = try await job.all(
+            "gather",
+            {
+                try await job.call(
+                    "download", "network.download.v1",
+                    ["url": "\(shop)/api/catalogue.pdf", "path": "\(catalogue)", "credentials": ["shop-api"]])
+            },
+            {
+                try await signIn(job)
+                try await inAdmin(
+                    job, "export",
+                    steps: [
+                        ["do": "goto", "url": "\(shop)/admin/shop/order/"],
+                        ["do": "click", "selector": "#export", "download": ["file": "\(orders)"]],
+                    ])
+                return try await remind(job, orders: orders, disputed: try await disputedOrders(job))
+            })
 
         try await job.call(
             "draw-cover", "process.run.v1",

@@ -34,17 +34,10 @@ struct RemindPage: JobWithOutput {
         let due = Set(late).subtracting(disputed)
 
         // All attempts of a call send the same Idempotency-Key, so the shop reminds each customer once.
-        try await withThrowingDiscardingTaskGroup { calls in
-            for order in due {
-                calls.addTask {
-                    try await job.call(
-                        "remind-\(order)", "api.request.v1",
-                        [
-                            "url": "\(shop)/api/orders/\(order)/reminders/", "method": "POST",
-                            "credentials": ["shop-api"],
-                        ])
-                }
-            }
+        try await job.all("remind", due.sorted()) { order in
+            try await job.call(
+                "remind-\(order)", "api.request.v1",
+                ["url": "\(shop)/api/orders/\(order)/reminders/", "method": "POST", "credentials": ["shop-api"]])
         }
         let cents = try page.orders.map { try number($0.cents) }.reduce(0, +)
         return Output(orders: page.orders.count, cents: cents, reminders: due.count, next: page.next)
