@@ -93,13 +93,11 @@ class Scope:
             self.tasks = WeakSet()
         self.tasks.add(task)
 
-    @contextmanager
-    def entered(self) -> Iterator[None]:
-        previous = _current.set(self)
-        try:
-            yield
-        finally:
-            _current.reset(previous)
+    def __enter__(self) -> None:
+        self._previous = _current.set(self)
+
+    def __exit__(self, *_: object) -> None:
+        _current.reset(self._previous)
 
 
 def current_scope() -> Scope | None:

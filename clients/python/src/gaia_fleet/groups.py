@@ -135,7 +135,7 @@ class _Group:
         scope = branch.scope
         scope.owner = self.runtime.me()
         try:
-            with scope.entered():
+            with scope:
                 if self.is_interrupted:
                     raise asyncio.CancelledError
                 branch.output, branch.error = await result_of(partial(self.runtime.call, branch.code))

@@ -29,16 +29,22 @@ class Registration:
 class Record:
     def __init__(self, steps: dict[str, Step]) -> None:
         self.steps = steps
-        self.unreached = {name for name, step in steps.items() if step.get("guarded")}
-        """The steps that the replay must reach before it begins a new one."""
-        self.outstanding = {name for name, step in steps.items() if self._needs_undo(name, step)}
+        self.unreached: set[str] = set()  # The replay must reach these before it begins a new step.
+        self.outstanding: set[str] = set()  # Their undos must run if the job winds down.
         self.registered: dict[str, Registration] = {}
         self.former_names: dict[str, str] = {}
         self.early_keys: set[str] = set()  # The handler has asked for the idempotency keys of these names.
         self.flaws: list[StepError] = []  # What does not fit the record. The handler can catch them, but a test must know.
         self.has_passed_insertion = False  # A step that a deploy has inserted comes first, so recorded ones can follow it.
-        self._enclosing = {step["within"] for step in steps.values() if step.get("within")}
+        self._enclosing: set[str] = set()
         self._users: dict[str, object] = {}
+        for name, step in steps.items():
+            if step.get("guarded"):
+                self.unreached.add(name)
+            if self._needs_undo(name, step):
+                self.outstanding.add(name)
+            if step.get("within"):
+                self._enclosing.add(step["within"])
 
     def _needs_undo(self, name: str, step: Step) -> bool:
         is_undone = self.steps.get(UNDO + name, {}).get("state") in DONE

@@ -26,6 +26,7 @@ T = TypeVar("T")
 Result = tuple[Any, BaseException | None]  # An output or an error.
 Condition = Callable[[], object]
 THREADS_PER_JOB = 32
+_first_wait = threading.Lock()
 _is_protected = ContextVar("is_protected", default=False)  # The work has begun, and goes on after the handler has returned.
 
 
@@ -87,22 +88,23 @@ class Threads:
 
     def __init__(self, attempt: Attempt) -> None:
         self._attempt = attempt
-        self._changed = threading.Condition()
-        self._is_listening = False
+        self._changed: threading.Condition | None = None  # Most jobs never wait, and it costs as much as a short job.
 
     def me(self) -> object:
         return threading.current_thread()
 
     def notify(self) -> None:
-        with self._changed:
-            self._changed.notify_all()
+        if self._changed:
+            with self._changed:
+                self._changed.notify_all()
 
     async def until(self, condition: Condition, seconds: float | None = None) -> bool:
-        if not self._is_listening:
-            self._is_listening = True
-            self._attempt.stopped.add_done_callback(lambda _: self.notify())
-        with self._changed:
-            return bool(self._changed.wait_for(condition, seconds))
+        with _first_wait:
+            if not (changed := self._changed):
+                changed = self._changed = threading.Condition()
+                self._attempt.stopped.add_done_callback(lambda _: self.notify())
+        with changed:
+            return bool(changed.wait_for(condition, seconds))
 
     async def blocking(self, function: Callable[[], T], *, keeps_result: bool = False) -> T:
         return function()

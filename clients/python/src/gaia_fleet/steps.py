@@ -76,7 +76,7 @@ class Steps:
     async def run(self, job: JobFacts, handler: Callable[[], Any]) -> Any:
         root = self.branches.root
         root.owner = self.runtime.me()
-        with root.entered():
+        with root:
             try:
                 return await (self.runtime.call(handler) if self.undo_reason is None else self._wind_down(job, handler))
             finally:
@@ -155,7 +155,7 @@ class Steps:
                     self.attempt.check()
                     raise asyncio.CancelledError
             began = time.monotonic()
-            with inside.entered():
+            with inside:
                 hooks = partial(around, self._hooks, lambda hook: hook.step(job, body.name))
                 output, error = await result_of(partial(self.runtime.body, body.function, hooks))
             if inside.endings:  # A step inside it has parked.
