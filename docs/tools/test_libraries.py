@@ -18,13 +18,14 @@ Name = tuple[str, str, str]
 
 # The page must name all members of these types.
 SWIFT_TYPES = {"FleetClient", "JobHandle", "RunHandle", "JobOptions", "JobContext", "JobLimits", "RetryPolicy", "JobMiddleware"}
-PYTHON_TYPES = {"Fleet", "JobType", "Handle", "Run", "Options", "Job", "Hooks", "Scenario"}
+PYTHON_TYPES = {"Fleet", "JobType", "Handle", "Run", "Options", "Job", "Hooks", "Scenario", "StepOptions", "Undo"}
 # Public, but no abilities.
 PLUMBING = {
     "Fleet": {"connection", "definitions", "hooks"},
     "JobType": {"fleet", "name", "output", "parameters", "defaults", "document"},
     "Handle": {"fleet", "output", "sent", "parameters"},
     "Run": {"fleet"},
+    "Undo": {"body", "policy", "at_most_once", "is_call"},
 }
 
 
@@ -68,7 +69,7 @@ def python_members(owner: Any) -> dict[str, Any]:
         if getattr(kind, "__module__", "gaia_fleet").startswith("gaia_fleet"):
             assigned = re.findall(r"self\.(\w+)(?::.*)? = ", inspect.getsource(kind)) if inspect.isclass(kind) else []
             members = dict.fromkeys([*assigned, *inspect.get_annotations(kind)]) | dict(vars(kind)) | members
-    initializer = {"": members.get("__init__")} if owner is gaia_fleet.Fleet else {}
+    initializer = {"": members.get("__init__")} if owner in (gaia_fleet.Fleet, gaia_fleet.Undo) else {}
     return initializer | {name: value for name, value in members.items() if not name.startswith("_")}
 
 
