@@ -13,7 +13,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-DECLARATIONS_MAX = 600
+DECLARATIONS_MAX = 625
 
 sources = Path(__file__).resolve().parent.parent
 catalog = sources / "API/GAIAFleet/GAIAFleet.docc"

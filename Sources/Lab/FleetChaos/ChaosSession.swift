@@ -91,7 +91,7 @@ package struct ChaosSession: Sendable {
         }
 
         func effect(_ name: String, isRepeatable: Bool, doubt: Pipeline.Doubt) async throws {
-            if job["steps"]?[name] != nil { return }
+            if job["steps"]?[name]?["state"]?.string == "succeeded" { return }
             if !isRepeatable, try await lease.step("start", name, of: job)["state"]?.string != "started" { return }
             try await doubt.around(isRepeatable: isRepeatable) {
                 let report = EffectReport(step: .effect, key: job["key"]?.string ?? "", token: token, stepName: name)
@@ -99,6 +99,10 @@ package struct ChaosSession: Sendable {
                 if let failure { throw JobFailure(.transient, code: "target", message: failure) }
             }
             try await lease.step("record", name, of: job)
+        }
+
+        func undoableEffect(_ name: String) async throws {
+            throw JobFailure(.permanent, code: "chaos", message: "only Swift workers run the step '\(name)'")
         }
 
         func sleep(_ name: String, for time: Duration) async throws {
@@ -119,7 +123,9 @@ package struct ChaosSession: Sendable {
 
         private func wait(_ action: String, _ name: String, _ members: [String: JSONValue]) async throws -> String {
             let step =
-                if let step = job["steps"]?[name] { step } else { try await lease.step(action, name, of: job, members) }
+                if let step = job["steps"]?[name], step["state"]?.string == "succeeded" { step } else {
+                    try await lease.step(action, name, of: job, members)
+                }
             switch step["state"]?.string {
             case "succeeded": return step["output"]?.string ?? ""
             case "waiting":
@@ -129,7 +135,6 @@ package struct ChaosSession: Sendable {
                     try await lease.step(action, name, of: job, members)
                 }
                 throw JobSuspension()
-            case "cancelled": throw JobFailure(.permanent, code: "cancelled", message: "the wait was cancelled")
             default: throw JobFailure(.permanent, code: "chaos", message: "a wait has failed: \(step.text())")
             }
         }

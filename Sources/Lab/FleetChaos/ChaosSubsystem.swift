@@ -119,6 +119,14 @@ package struct ChaosSubsystem: Sendable {
             }
         }
 
+        func undoableEffect(_ name: String) async throws {
+            try await context.step(name) { (step: JobStep) async throws -> Void in
+                try await subsystem.report(.effect, "first", context, stepName: step.name)
+            } undo: { (undo: JobStep) async throws -> Void in
+                try await subsystem.report(.effect, "first", context, stepName: undo.name)
+            }
+        }
+
         func sleep(_ name: String, for time: Duration) async throws { try await context.sleep(name, for: time) }
 
         func signal(_ name: String) async throws -> String {

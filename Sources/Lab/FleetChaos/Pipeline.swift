@@ -34,6 +34,8 @@ struct Pipeline: Sendable {
     static let signalName = "go"
     /// The step that must not be repeated.
     static let charge = "charge"
+    /// The step with an undo.
+    static let reserve = "reserve"
     private static let prefix = "run-"
 
     static func has(_ key: String) -> Bool { key.hasPrefix(prefix) }
@@ -58,6 +60,9 @@ struct Pipeline: Sendable {
     /// Whether the operator resolves an indeterminate step only after the clean-up has ended.
     var hasLateOperator: Bool { doubt == .beforeEffect }
 
+    /// Whether `order` has a step with an undo. Only runs that are cancelled in their last wait do, so that its effect is known then.
+    var hasUndo: Bool { !isPulled && ending == .isCancelled && timing != .beforeWait }
+
     var run: String { "\(Self.prefix)\(number)" }
     var type: JobType { isPulled ? StepsWork.pulledType : StepsWork.type }
     var keys: [String] { Role.allCases.map(key) }
@@ -66,7 +71,8 @@ struct Pipeline: Sendable {
     func identity(_ role: Role) -> JobIdentity { JobIdentity(subsystem: type.subsystem, key: key(role)) }
 
     func work(_ role: Role) -> StepsWork {
-        StepsWork(role: role, child: key(.ship), fails: role == .side && ending == .fails, doubt: doubt)
+        StepsWork(
+            role: role, child: key(.ship), fails: role == .side && ending == .fails, doubt: doubt, hasUndo: hasUndo)
     }
 
     func after(_ role: Role) -> [Upstream] {
@@ -111,6 +117,8 @@ struct Pipeline: Sendable {
 protocol StepWorker {
     /// Runs a step that reports an effect to the target. With a doubt, it fails as `unsafe` before or after that.
     func effect(_ name: String, isRepeatable: Bool, doubt: Pipeline.Doubt) async throws
+    /// Runs a step that reports an effect, and whose undo reports another.
+    func undoableEffect(_ name: String) async throws
     func sleep(_ name: String, for time: Duration) async throws
     /// Waits for a signal, and returns its payload.
     func signal(_ name: String) async throws -> String
@@ -127,6 +135,7 @@ struct StepsWork: JobWithOutput {
     let child: String
     let fails: Bool
     let doubt: Pipeline.Doubt
+    let hasUndo: Bool
 
     /// The handler, for both kinds of worker.
     func perform(on worker: some StepWorker, token: Int64) async throws -> String {
@@ -138,6 +147,7 @@ struct StepsWork: JobWithOutput {
         if fails { throw JobFailure(.permanent, code: "failing", message: "fails permanently on purpose") }
         if role == .order {
             try await worker.effect(Pipeline.charge, isRepeatable: false, doubt: token == 1 ? doubt : .never)
+            if hasUndo { try await worker.undoableEffect(Pipeline.reserve) }
             try await worker.sleep("pause", for: .milliseconds(500))
             try await read(0)
             var ship = self

@@ -13,7 +13,13 @@ extension Checker {
                 role != .tidy && !pipeline.expectedStates(role).contains(evidence.ledger[pipeline.key(role)]?.state)
             }.map(pipeline.key)
         }
+        let notUndone = intact.map { $0.key(.order) }.filter { key in
+            let steps = accepted(key).compactMap(\.stepName)
+            return evidence.ledger[key]?.state == "cancelled" && losses.changes(of: key).isEmpty
+                && steps.contains(Pipeline.reserve) && !steps.contains(StepUndo.prefix + Pipeline.reserve)
+        }
         return finding(Set(wrong).subtracting(openPipelineJobs)) { "\($0) jobs of runs ended in the wrong state" }
+            + finding(notUndone) { "\($0) jobs were cancelled, and did not undo their step" }
     }
 
     var openPipelineJobs: [String] { evidence.pipelines.flatMap { $0.openJobs { evidence.ledger[$0]?.state } } }

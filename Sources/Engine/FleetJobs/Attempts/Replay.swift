@@ -50,10 +50,10 @@ extension AttemptSteps {
             undo: declaration.undo)
         try update { state in
             if isWindingDown, state.missedUndos.isEmpty { throw cancellation }
+            guard state.attempt.take(visit.name, for: place.branch) else { throw StepError.repeated(step: visit.name) }
             if let reason = state.started[visit.name] {
                 throw StepError.indeterminate(step: visit.name, reason: reason)
             }
-            guard state.attempt.take(visit.name, for: place.branch) else { throw StepError.repeated(step: visit.name) }
         }
         // Such a step begins anew, and its kind can change.
         guard let row = visit.row, row.answer != .again, row.answer != .skipped else { return visit }

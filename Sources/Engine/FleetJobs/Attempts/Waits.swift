@@ -168,6 +168,10 @@ extension AttemptSteps {
         branch id: Int, index: Int, of group: Int, _ visit: Visit, _ error: (any Error)?, _ state: inout AttemptState
     ) {
         defer { state.endBranch(id, of: group) }
+        // The group throws the error of another branch, and that must not hide an unknown effect.
+        if let failure = error as? JobFailure, failure.kind == .unsafe, undoReason == nil, state.isStopped(id) {
+            return state.close(as: AttemptEnding(rank: .indeterminate, outcome: .failed(failure)))
+        }
         if undoReason != nil || state.isClosed || Task.isCancelled || state.isStopped(id) { return }
         if visit.kind == .all, error != nil { return state.choose(index, of: group) }
         guard state[branch: id].mustWait else { return }
