@@ -167,11 +167,8 @@ struct CleanupTests {
                 """)
             _ = try await ledger.complete("caller", attempt, .suspend)
             if isCancelled {
-                // It runs once more. The child was sent by somebody else, so it is not cancelled.
+                // The child was sent by somebody else, so it is not cancelled, and the caller does not wait for it.
                 _ = try await ledger.store.cancel(Ledger.identity("caller"), reason: "no")
-                #expect(try await ledger.woken("tidy") == ["waiting"])
-                try await ledger.pool.script(#"select fixture.set_payload('{"n":1}', '{caller}')"#)
-                try await ledger.run("caller", to: .cancel(JobFailure(.permanent, code: "cancelled", message: "no")))
             }
             #expect(try await ledger.woken("tidy") == ["waiting"])
             try await ledger.run(

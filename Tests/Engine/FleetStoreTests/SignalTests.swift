@@ -217,7 +217,7 @@ struct SignalTests {
             for answer in ["sent", "duplicate"] { #expect(try await bench.send("go", to: "k", #""secret""#) == answer) }
             try await bench.write(Self.wait, "wait", "k", claim)
             #expect(try await bench.secrets() == [])
-            let steps = try await StepStore(bench.ledger.store).finishedSteps(of: Ledger.identity("k"))
+            let steps = try await StepStore(bench.ledger.store).recordedSteps(of: Ledger.identity("k"))
             #expect(steps[Array("empty".utf8)]?.answer == .succeeded(output: "null"))
             for name in ["before", "after", "wait"] {
                 guard case .invalid(let reason)? = steps[Array(name.utf8)]?.answer else {

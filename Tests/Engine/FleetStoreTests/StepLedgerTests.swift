@@ -71,11 +71,10 @@ struct StepLedgerTests {
         ).joined()
     }
 
-    /// Checks that a cancelled job runs once more, and gets the cancellation at its wait.
-    private static func expectUndo(_ key: String, at wait: StepWrite, in ledger: Ledger) async throws {
-        #expect(try await due(key, in: ledger) == "0")
-        let attempt = try await Attempt(key, in: ledger)
-        #expect(try await attempt.write("a", wait) == .cancelled(reason: "no"))
+    /// Checks that a job without undos has ended at once, and waits no more.
+    private static func expectCancelled(_ key: String, in ledger: Ledger) async throws {
+        #expect(try await ledger.record(key).state == "cancelled")
+        #expect(try await ledger.lines("select state from gaia.step where key = '\(key)'") == ["withdrawn"])
     }
 
     private static func signal(_ payload: Int, in ledger: Ledger) async throws {
@@ -99,7 +98,7 @@ struct StepLedgerTests {
                 #expect(try await first.write("b", write) == .stale)
             }
             #expect(try await second.write("a", Self.record("3")) == .succeeded(output: "1"))
-            let steps = try await StepStore(ledger.store).finishedSteps(of: Ledger.identity("k"))
+            let steps = try await StepStore(ledger.store).recordedSteps(of: Ledger.identity("k"))
             #expect(steps.values.map(\.answer) == [.succeeded(output: "1")])
         }
     }
@@ -271,7 +270,7 @@ struct StepLedgerTests {
                 try await attempt.end()
             }
             #expect(try await ledger.store.cancelWaiting(term: ledger.store.beginTerm(name: "d"), atMost: 10) == 1)
-            try await Self.expectUndo("k", at: .signal("go", within: nil), in: ledger)
+            try await Self.expectCancelled("k", in: ledger)
         }
     }
 
@@ -318,8 +317,8 @@ struct StepLedgerTests {
                 if key == "before" { _ = try await ledger.store.cancel(Ledger.identity(key), reason: "no") }
                 try await attempt.end()
             }
-            #expect(try await ledger.store.cancel(Ledger.identity("after"), reason: "no") == .requested)
-            for key in ["before", "after"] { try await Self.expectUndo(key, at: .sleep(.days(1)), in: ledger) }
+            #expect(try await ledger.store.cancel(Ledger.identity("after"), reason: "no") == .cancelled)
+            for key in ["before", "after"] { try await Self.expectCancelled(key, in: ledger) }
         }
     }
 

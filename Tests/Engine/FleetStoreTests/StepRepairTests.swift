@@ -36,7 +36,7 @@ struct StepRepairTests {
             #expect(try await ledger.record("k").state == "indeterminate")
             #expect(try await store.retry(job) == "step-indeterminate")
             #expect(try await store.retry(job, repeating: ["b"]) == "retried")
-            #expect(try await steps(ledger) == ["a succeeded"])
+            #expect(try await steps(ledger) == ["a succeeded", "b again"])
 
             let answers = try await store.playAttempt(
                 "k", ["a": .start(), "b": .result("8")], then: .succeed(output: "9"))
@@ -67,7 +67,7 @@ struct StepRepairTests {
     func thrownAgain() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             func objection(_ key: String, after failure: JobFailure) async throws -> String? {
-                let caught = StepWrite.fail(error: #"{"kind": "permanent", "code": "error", "message": "no"}"#)
+                let caught = StepWrite.fail(JobFailure(.permanent, code: "error", message: "no"))
                 try await ledger.store.playAttempt(
                     key, ["ship": caught, "refund": .result("1")], then: .discard(failure))
                 return try #require(try await ledger.store.stoppedJob(Ledger.identity(key))).objection
@@ -113,7 +113,8 @@ struct StepRepairTests {
             #expect(plan.runsJobs && plan.repeatsEffects == !repeated.isEmpty)
             #expect(plan.first { $0.action == .keep }?.examples.sorted() == kept)
             #expect(try await ledger.store.retry(job, payload: payload, repeating: repeated) == "retried")
-            #expect(try await steps(ledger) == kept.map { "\($0) succeeded" })
+            let states: [String] = ["a", "b", "c"].map { kept.contains($0) ? "\($0) succeeded" : "\($0) again" }
+            #expect(try await steps(ledger) == states)
         }
     }
 

@@ -334,7 +334,8 @@ begin
         when step.name is null or step.state in ('waiting', 'again') then format(
             '%s/%s has no result of a step ''%s'', so there is nothing to repeat: a step without a result runs anyway; see: %s',
             job.subsystem, job.key, left(given.name, 200), gaia.shell_command('gaia job steps %s', job.subsystem || '/' || job.key))
-        when step.state not in ('failed', 'withdrawn') and not gaia.is_undone(step) and not starts_with(step.child_key, 'call/') then format(
+        when step.state not in ('failed', 'withdrawn') and not gaia.is_undone(step)
+            and not starts_with(step.child_key, 'call/') then format(
             'the step ''%s'' calls %s/%s by its key, and that job has succeeded; to do its work again, send a job with another key',
             step.name, step.child_subsystem, step.child_key) end)
     into flaw

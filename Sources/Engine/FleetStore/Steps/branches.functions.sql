@@ -77,7 +77,8 @@ begin
     update gaia.step set state = 'withdrawn', member_of = the_name, output = null, finished_at = null, awaited_by = null
     where key = locked.key and subsystem = locked.subsystem and name = any (names) and finished_at is not null
       and not (kind = 'call' and gaia.is_done(step));
-    update gaia.step set steps_before = -1
+    -- The handler never sees the result of such a call, so a replay need not reach it for that: see gaia.is_guarded.
+    update gaia.step set awaited_by = null
     where key = locked.key and subsystem = locked.subsystem and name = any (names) and finished_at is not null;
     update gaia.signal set read_by = null where key = locked.key and subsystem = locked.subsystem and read_by = any (names);
     -- Another step may be waiting for the signal that we have given back.

@@ -59,7 +59,7 @@ begin
         when options ->> 'undo' is not null and (is_undo or the_kind not in ('step', 'call'))
             then 'cannot have an undo; only a step or a call can, and not another undo'
         when options ->> 'undo' is not null and not locked.repeatable then
-            'cannot have an undo, because the job is not repeatable and so cannot be replayed; make the job repeatable, and mark single steps'
+            'cannot have an undo, because the job is not repeatable; make the job repeatable, and mark single steps instead'
         when options ->> 'undo' is not null and coalesce(options ->> 'within', stored.within) is not null then
             'cannot have an undo, because it runs inside another step, which a replay does not run; declare the undo on the outer step'
         when options ->> 'attempts' !~ '^[1-9]\d{0,8}$' then 'needs at least 1 attempt'
@@ -98,8 +98,8 @@ begin
     if verb <> 'fail' then
         perform gaia.start_afresh(locked);
     end if;
-    return case when verb = 'record' and stored.token = locked.token and not gaia.is_same_json(stored.output, value) then 'repeated'
-        else stored.state end;
+    return case when verb = 'record' and stored.state <> 'failed' and stored.token = locked.token
+        and not gaia.is_same_json(stored.output, value) then 'repeated' else stored.state end;
 end $$;
 
 -- Returns the row of a step that begins now, without storing it. `stored` is its old row, if it runs again. The caller sets its state.

@@ -47,7 +47,8 @@ declare
     has_resumed boolean;
 begin
     -- Waiting is not a failure, so reset the job's attempts, age and crashes. Otherwise a job that runs for months would hit their limits.
-    update gaia.job set attempt = 0, aged_from = null, crashes = 0, waited_token = case when ends_as is null then token else waited_token end
+    update gaia.job
+    set attempt = 0, aged_from = null, crashes = 0, waited_token = case when ends_as is null then token else waited_token end
     where subsystem = the_subsystem and key = the_key and token = the_token and state = 'scheduled'
       and deferred_token is distinct from the_token
     returning resumed_token = token, case when ends_as is null then coalesce(

@@ -161,7 +161,8 @@ language sql stable as $$
     from (select) one_row
     left join lateral (
         -- `can_wait` includes a job whose dependencies were met but that has not started yet. We can still make it wait again.
-        select waits_for = 'jobs' as is_waiting, waits_for = 'jobs' or not gaia.has_begun(job) and finished_at is null as can_wait
+        select waits_for = 'jobs' as is_waiting,
+            waits_for = 'jobs' or not gaia.has_begun(job) and finished_at is null and ends_as is null as can_wait
         from gaia.job_by_key(dependency.subsystem, dependency.key) job
     ) dependent on true
     left join lateral (

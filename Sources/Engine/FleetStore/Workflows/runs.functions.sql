@@ -46,6 +46,13 @@ begin
         select from gaia.calls_of(child.subsystem, child.key) step, gaia.job_by_key(step.subsystem, step.key) caller
         where case
             when caller.state = 'succeeded' or gaia.is_followed(step) or heeds_people and gaia.is_given_up(caller) then false
+            when step.state = 'skipped' or step.is_skipped then false
+            -- Another branch was chosen. The call is made again only if that branch has failed, and a retry reopens the group.
+            when step.state = 'withdrawn' and step.member_of is not null and (caller.finished_at is null or not exists (
+                select from gaia.steps_of(step.subsystem, step.key) chosen
+                where (chosen.name = step.member_of and chosen.kind = 'all'
+                    or chosen.member_of = step.member_of and chosen.state in ('failed', 'timed-out')) and not gaia.is_followed(chosen)))
+                then false
             when caller.finished_at is null then step.finished_at is null
             else not caller.is_child or gaia.is_wanted(caller, heeds_people) end);
 end $$;
