@@ -66,7 +66,7 @@ begin
     set keeps_key = false, began = case when name in (select unnest(chosen.taken_back)) then 0 else began end,
         child_key = case when name in (select unnest(chosen.taken_back)) then child_key end,
         child_subsystem = case when name in (select unnest(chosen.taken_back)) then child_subsystem end
-    where key = locked.key and subsystem = locked.subsystem and name in (select unnest(chosen.revised));
+    where key = locked.key and subsystem = locked.subsystem and name = any (chosen.revised);
     -- Delete the signal that a repeated step has read. Otherwise the step would read it again, and nobody could replace a bad signal.
     delete from gaia.signal where key = locked.key and subsystem = locked.subsystem and read_by in (select unnest(chosen.repeated));
     -- A repeated sleep begins again. A step that is repeated can let the branch succeed that has stopped its group.

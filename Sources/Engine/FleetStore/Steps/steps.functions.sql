@@ -420,13 +420,13 @@ create or replace function gaia.reopen_rows(locked gaia.job, names text[]) retur
 language plpgsql as $$
 begin
     delete from gaia.step
-    where key = locked.key and subsystem = locked.subsystem and name in (select unnest(names)) and kind in ('all', 'first');
+    where key = locked.key and subsystem = locked.subsystem and name = any (names) and kind in ('all', 'first');
     update gaia.step
     set state = 'again', output = null, finished_at = null, steps_before = null, awaited_by = null, is_told = false, member_of = null,
         is_stopping = false, is_skipped = false, failures = 0, failed_token = null, use_number = 0,
         -- An operator repeats an at-most-once step only if it has had no effect, or if its effect does not matter.
         is_in_doubt = state <> 'started' and gaia.is_uncertain(step)
-    where key = locked.key and subsystem = locked.subsystem and name in (select unnest(names));
+    where key = locked.key and subsystem = locked.subsystem and name = any (names);
     perform gaia.count_steps(locked.subsystem, locked.key);
 end $$;
 
