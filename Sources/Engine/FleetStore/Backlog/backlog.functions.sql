@@ -246,8 +246,8 @@ create or replace function gaia.settle(
 language plpgsql as $$
 declare
     clock constant gaia.backlog_clock := gaia.lock_backlog(the_subsystem);
-    settled record;
-    revived text[];
+    settled pg_catalog.record;
+    revived pg_catalog.text[];
 begin
     with seen as materialized (
         select entry.*, job.token, job.worker as owner, job.epoch as owner_epoch, job.new_priority, job.finished_at, job.is_due,

@@ -145,8 +145,8 @@ end $$;
 create or replace function gaia.end_replaced(the_subsystem text) returns void
 language plpgsql as $$
 declare
-    keys text[];
-    outputs text[];
+    keys pg_catalog.text[];
+    outputs pg_catalog.text[];
 begin
     with due as materialized (
         select locked.row_id, entry.replaced_by, successor.output, successor.claimed_at, successor.people

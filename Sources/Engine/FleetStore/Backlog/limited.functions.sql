@@ -10,7 +10,7 @@
 create or replace function gaia.has_limits(the_subsystem text) returns boolean
 language plpgsql stable as $$
 declare
-    pattern constant text := format('^(subsystem|type|subject)\.(\*$|%s($|\.))', the_subsystem);
+    pattern constant pg_catalog.text := format('^(subsystem|type|subject)\.(\*$|%s($|\.))', the_subsystem);
 begin
     -- The `between` only lets PostgreSQL use the index: every name that matches the pattern is in that range.
     return exists (select from gaia.limit_rule where name between 'sub' and 'typf' and name ~ pattern)

@@ -91,7 +91,7 @@ end $$;
 create or replace function gaia.delete_jobs(the_subsystem text, keys text[]) returns void
 language plpgsql as $$
 declare
-    places constant tid[] := gaia.places_of_jobs(the_subsystem, keys);
+    places constant pg_catalog.tid[] := gaia.places_of_jobs(the_subsystem, keys);
 begin
     with gone as (
         delete from gaia.job where ctid = any (places) returning subsystem, key

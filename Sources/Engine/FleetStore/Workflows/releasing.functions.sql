@@ -77,7 +77,7 @@ end $$;
 create or replace function gaia.needs_operator(the_subsystem text, the_key text, depth integer default 0) returns boolean
 language plpgsql stable as $$
 declare
-    stored record;
+    stored pg_catalog.record;
     wait gaia.step;
     head gaia.job;
 begin
