@@ -1,4 +1,4 @@
-"""Checks the fleet against the model, with random histories. docs/reliability.md explains it, and `./gaia test model` runs it."""
+"""Checks the fleet against the model. docs/reliability.md explains it, and `./gaia test model` runs it."""
 
 import argparse
 import contextlib
@@ -8,20 +8,21 @@ import sys
 import tempfile
 import time
 import traceback
+from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
+from queue import Empty, SimpleQueue
 
-from hypothesis import HealthCheck, Phase, Verbosity, assume, given, seed, settings
-from hypothesis.internal.conjecture.engine import ConjectureRunner
 from rig import private_servers
 
-from examples import EXAMPLES
-from histories import Action, histories
-from lane import KINDS, Lane
-from trial import PATIENCE, Trial
+import reach
+from histories import FEATURES, KINDS, Case, shrink, without
+from lane import Lane
+from steering import choose_short_run, new_cases, rehearse, short_run
+from comparing import PATIENCE
+from trial import Trial
 
 NOT_MODELLED = {
     "/v1/workers/{worker}/lock /v1/workers/{worker}/unlock": "a lock belongs to an attempt, and the simulation checks it",
@@ -31,7 +32,6 @@ NOT_MODELLED = {
     "/v1/backlogs/{subsystem}/weights": "the model has a slot for every job",
     "/v1/bulk-actions/{id}/continue past_failures": "the model follows only the first wave of a retry",
     "/v1/forget": "an erasure ends the life of a job, and test_hidden.py checks it",
-    "/v1/dead/retry /v1/dead/drop": "the model has no dead letters, and drops jobs in another way",
     "/v1/unpublished": "the model's broker refuses nothing; ContainmentTests checks them",
     "/v1/subsystems /v1/types /v1/tokens /v1/revocations": "they set the fleet up, and change no job",
     "/v1/files /v1/roots": "the model has no files; test_files.py and test_roots.py check them",
@@ -48,13 +48,10 @@ USED_BY_PUPPET = ["", "/claim", "/complete", "/fail", "/snooze", "/suspend", "/r
 FAULT_IN_SQL = re.compile(r"PostgreSQL: .*\[(21|22|23|42|P0)\w{3}\]")
 """The classes of SQLSTATE that mean a fault in our SQL. The fleet logs it and tries again, so a history may not notice it."""
 
-# Hypothesis follows each history with some that differ only a little. A new one finds more in the same time.
-ConjectureRunner.generate_mutations_from = lambda *_: None  # type: ignore[method-assign]
-
 
 def missing(lane: Lane) -> Iterator[str]:
     """The options and the operations that the fleet has, and the histories do not."""
-    source = "".join(Path(__file__).with_name(name).read_text() for name in ("trial.py", "lane.py"))
+    source = "".join(Path(__file__).with_name(name).read_text() for name in ("trial.py", "handlers.py", "comparing.py", "lane.py"))
     api, excused = lane.request("GET /openapi.json")[1], " ".join(NOT_MODELLED).split()
     for path, methods in api["paths"].items():
         if path.startswith(tuple(excused)) or path.removeprefix("/v1/workers").removeprefix("/{worker}") in USED_BY_PUPPET:
@@ -76,80 +73,12 @@ def missing(lane: Lane) -> Iterator[str]:
             yield member
 
 
-@dataclass
-class Tally:
-    histories: int = 0
-    actions: int = 0
-    failures: list[str] = field(default_factory=list)
-
-
-def describe(error: Exception, trial: Trial) -> str:
-    return "".join(traceback.format_exception(error, limit=-2)).replace(trial.prefix, "")
-
-
-def explore(lane: Lane, number: int, options: Any, tally: Tally) -> None:
-    has_failed = False
-    patience = PATIENCE
-    peers = range(number % len(KINDS), options.lanes, len(KINDS))
-    for name, example in list(EXAMPLES.items())[peers.index(number) :: len(peers)]:
-        trial = Trial(lane)
-        try:
-            trial.run([*example, Action("finish")])
-        except Exception as error:
-            tally.failures.append(f"The example '{name}' fails.\n{describe(error, trial)}")
-            print(tally.failures[-1], flush=True)
-
-    @seed(f"{options.seed}/{number}")
-    @settings(
-        max_examples=-(-options.histories // options.lanes),
-        deadline=None,
-        database=None,
-        verbosity=Verbosity.quiet,
-        report_multiple_bugs=False,
-        suppress_health_check=list(HealthCheck),
-        phases=[Phase.generate, Phase.shrink],
-    )
-    @given(histories())
-    def agrees(history: list[Action]) -> None:
-        nonlocal has_failed, patience
-        assume(any(action.verb in ("send", "tick") for action in history))
-        # One lane shrinks its failure, and the others stop.
-        if tally.failures and not has_failed and not options.keep_going:
-            return
-        trial = Trial(lane, patience)
-        try:
-            trial.run(history)
-        except Exception as error:
-            report = describe(error, trial)
-            if not has_failed:
-                print(report, flush=True)
-            if not has_failed and not options.keep_going:
-                # Most failures show only when the patience ends. Shrinking needs many of them.
-                patience = min(patience, 3 + 2 * trial.longest_wait)
-            has_failed = not options.keep_going
-            tally.failures.append(report)
-            if has_failed:
-                raise
-        tally.histories += 1
-        tally.actions += trial.actions
-
-    # The tally has the failures, also if one does not happen again.
-    with contextlib.suppress(Exception):
-        agrees()
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--histories", type=int, default=120)
-    parser.add_argument("--lanes", type=int, default=9, help="how many histories run at a time")
-    parser.add_argument("--seed", default=secrets.token_hex(4))
-    parser.add_argument("--keep-going", action="store_true", help="print each failure, and shrink none")
-    options, tally, began = parser.parse_args(), Tally(), time.monotonic()
-    names = [f"m{number}" for number in range(options.lanes)]
+@contextlib.contextmanager
+def start_lanes(count: int) -> Iterator[list[Lane]]:
+    names = [f"m{number}" for number in range(count)]
     # Only `brief` jobs are ever deleted. The short time for no-op jobs makes retention look every 15 seconds.
     rules = ", ".join([f"{name}.brief.v1 succeeded=1h discarded=1h" for name in names] + ["gaia.noop.v1 succeeded=1m"])
     retention = {f"GAIA_RETENTION_{kind}_HOURS": "80000" for kind in ("SUCCEEDED", "DISCARDED", "DETAILS")}
-
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gaia-model-")))
         servers = stack.enter_context(private_servers(folder, GAIA_RETENTION_TYPES=rules, **retention))
@@ -157,27 +86,126 @@ def main() -> int:
         for number, name in enumerate(names):
             (folder / name).mkdir()
             lanes.append(stack.enter_context(contextlib.closing(Lane(servers, name, KINDS[number % len(KINDS)], folder / name))))
+        yield lanes
+
+
+def logged(lanes: list[Lane], pattern: re.Pattern[str]) -> list[str]:
+    """The first such lines of each process."""
+    folder, found = lanes[0].processes.folder.parent, []
+    for log in sorted(folder.rglob("*.log")):
+        found += [f"{log.relative_to(folder)}: {line}" for line in log.read_text().splitlines() if pattern.search(line)][:5]
+    return found
+
+
+@dataclass
+class Failure:
+    case: Case
+    lane: Lane
+    report: str
+    longest_wait: float
+
+
+@dataclass
+class Tally:
+    histories: int = 0
+    actions: int = 0
+    longest_wait: float = 0
+    failures: list[Failure] = field(default_factory=list)
+
+
+def run_case(lane: Lane, case: Case, patience: float, tally: Tally) -> Failure | None:
+    trial, failure = Trial(case.kind, lane, patience), None
+    try:
+        trial.run(case.actions)
+    except Exception as error:
+        text = "".join(traceback.format_exception(error, limit=-2)).replace(trial.prefix, "")
+        tally.failures.append(failure := Failure(case, lane, f"The history '{case.name}' fails.\n{text}", trial.longest_wait))
+    tally.histories += 1
+    tally.actions += trial.actions
+    tally.longest_wait = max(tally.longest_wait, trial.longest_wait)
+    return failure
+
+
+def run_cases(lanes: list[Lane], cases: list[Case], patience: float, keeps_going: bool = False, is_quiet: bool = False) -> Tally:
+    tally, queues = Tally(), {kind: SimpleQueue[Case]() for kind in KINDS}
+    for case in cases:
+        queues[case.kind].put(case)
+
+    def serve(lane: Lane) -> None:
+        with contextlib.suppress(Empty):
+            while keeps_going or not tally.failures:
+                if (failure := run_case(lane, queues[lane.kind].get_nowait(), patience, tally)) and not is_quiet:
+                    print(failure.report, flush=True)
+
+    with ThreadPoolExecutor(len(lanes)) as pool:
+        futures = [pool.submit(serve, lane) for lane in lanes]
+        while wait(futures, timeout=60).not_done:
+            if not is_quiet:
+                print(f"{tally.histories} of {len(cases)} histories, {len(tally.failures)} failures", flush=True)
+        for future in futures:
+            future.result()
+    return tally
+
+
+def shortest(failure: Failure) -> Failure:
+    # Most failures show only when the patience ends. Shrinking needs many of them.
+    patience, end, tally = min(PATIENCE, 3 + 2 * failure.longest_wait), time.monotonic() + 300, Tally(failures=[failure])
+    shrink(failure.case, lambda case: time.monotonic() < end and bool(run_case(failure.lane, case, patience, tally)))
+    return tally.failures[-1]
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--histories", type=int, default=0, help="how many new histories follow those of the short run")
+    parser.add_argument("--seed", default=secrets.token_hex(4), help="decides which these are")
+    parser.add_argument("--lanes", type=int, default=9, help="how many histories run at a time, at least 3")
+    parser.add_argument("--only", default="", metavar="REGEX", help="run only the histories whose name or kind of worker matches")
+    parser.add_argument("--without", nargs="+", default=[], choices=FEATURES, help="take these features out of all histories")
+    parser.add_argument("--keep-going", action="store_true", help="print each failure, and shrink none")
+    parser.add_argument("--alone", action="store_true", help="run the model without a fleet")
+    parser.add_argument("--counts", action="store_true", help="print how often each branch and pair of features is reached")
+    parser.add_argument("--choose", type=int, metavar="TRIES", help="choose the histories of the short run again, and exit")
+    options = parser.parse_args()
+    if options.lanes < len(KINDS):
+        parser.error(f"--lanes must be at least {len(KINDS)}, one for each kind of worker")
+    return options
+
+
+def main() -> int:
+    options, began = parse_options(), time.monotonic()
+    if options.choose is not None:
+        choose_short_run(options.choose, options.seed)
+        options.alone = True
+    cases = short_run(in_all_lanes=options.histories > 0)
+    unreached = reach.BRANCHES.difference(*(rehearse(case).goals for case in cases))
+    cases += new_cases(options.histories, options.seed)
+    cases = [replace(case, actions=without(case.actions, options.without)) for case in cases]
+    cases = [case for case in cases if re.search(options.only, f"{case.name} {case.kind}")]
+    rehearsals = [rehearse(case) for case in cases]
+    counts = Counter(goal for rehearsal in rehearsals for goal in rehearsal.goals)
+    if options.counts:
+        print(reach.table(counts))
+    print(f"{len(cases)} histories with {sum(one.cost for one in rehearsals)} comparisons reach {reach.summary(counts)}")
+    if unreached:
+        print("The short run does not reach these branches. Add an example, or run Tests/Model/test --choose 30000.")
+        print(*sorted(f"  {goal.text}" for goal in unreached), sep="\n")
+    if options.alone:
+        if options.only:
+            print(*("\n  ".join([case.name, *one.log]) for case, one in zip(cases, rehearsals, strict=True)), sep="\n")
+        return int(bool(unreached))
+
+    with start_lanes(options.lanes) as lanes:
         if gaps := list(missing(lanes[0])):
             print(f"the histories lack: {', '.join(gaps)}")
-            return 1
-        with ThreadPoolExecutor(len(lanes)) as pool:
-            running = {pool.submit(explore, lane, number, options, tally) for number, lane in enumerate(lanes)}
-            while running := wait(running, timeout=60).not_done:
-                print(f"{tally.histories} of {options.histories} histories, {len(tally.failures)} failures", flush=True)
-        shortest = min(tally.failures, key=lambda report: report.count("\n"), default=None)
-        for log in sorted(folder.rglob("*.log")):
-            lines = log.read_text().splitlines()
-            faults = list(filter(FAULT_IN_SQL.search, lines))
-            errors = [line for line in lines if re.match(r"\d.{,40}\b(error|critical)\b", line)] if shortest else []
-            print(*(f"{log.relative_to(folder)}: {line}\n" for line in (faults + errors)[:5]), sep="", end="")
-            tally.failures += faults[:1]
-
-    if shortest and not options.keep_going:
-        print("The shortest history that fails:", shortest, sep="\n")
-    seconds = time.monotonic() - began
-    counts = f"{tally.histories} histories with {tally.actions} actions in {seconds:.0f} s"
-    print(f"{counts}, {len(tally.failures)} failures, seed {options.seed}")
-    return int(bool(tally.failures) or tally.histories < options.histories)
+        tally = run_cases(lanes, cases, PATIENCE, options.keep_going)
+        faults = logged(lanes, FAULT_IN_SQL)
+        errors = logged(lanes, re.compile(r"^\d.{,40}\b(error|critical)\b")) if tally.failures else []
+        print(*(f"{line}\n" for line in faults + errors), sep="", end="")
+        if tally.failures and not options.keep_going:
+            print("The shortest history that fails:", shortest(tally.failures[0]).report, sep="\n")
+    totals = f"{tally.histories} histories with {tally.actions} actions in {time.monotonic() - began:.0f} s"
+    print(f"{totals}, {len(tally.failures)} failures, seed {options.seed}")
+    return int(bool(tally.failures or faults or gaps or unreached))
 
 
 if __name__ == "__main__":

@@ -6,23 +6,24 @@ An action's `pick` and `number` mean what its method in trial.py makes of them.
 from typing import Any
 
 from histories import Action, Instruction, Sketch
-from model import HOUR, Options
+from jobs import HOUR, Options
 
 STEP, SIGNAL = Instruction("step"), Instruction("signal")
+CHARGE, SHARE = Instruction("once", undo="step"), Instruction("share")
 ENQUEUE = Instruction("enqueue", Sketch())
 PAUSE = RESUME = Action("pause")
 AN_HOUR, TEN_HOURS, EIGHT_DAYS = [Action("pass-time")] * 2, Action("pass-time", number=2), Action("pass-time", number=3)
 RETRY_RUN, EXPLAIN = Action("retry-run"), Action("advice", number=1)
 
 
-def send(*script: Instruction, type: str = "work", way: int = 0, undo: str | None = None, **options: Any) -> Action:
+def send(*script: Instruction, type: str = "work", way: int = 0, **options: Any) -> Action:
     """`after` says how the job waits for the one that was sent last."""
     options["after"] = (("0", options["after"]),) if "after" in options else ()
-    return Action("send", pick=1, number=way, sketch=Sketch(type, Options(**options), script, undo))
+    return Action("send", pick=1, number=way, sketch=Sketch(type, Options(**options), script))
 
 
-def call(*script: Instruction, on_error: str = "raise", **options: Any) -> Instruction:
-    return Instruction("call", Sketch(options=Options(**options), script=script), on_error)
+def call(*script: Instruction, on_error: str = "raise", undo: str | None = None, **options: Any) -> Instruction:
+    return Instruction("call", Sketch(options=Options(**options), script=script), on_error, undo=undo)
 
 
 def work(*fates: str) -> Action:
@@ -47,8 +48,8 @@ EXAMPLES = {
     "a refund that has snoozed may have been paid": [
         *[send(), send(after="on_failure"), work("permanent"), work("snooze"), Action("retry")],
     ],
-    "a handler that has undone its steps does not go on": [
-        *[send(STEP, Instruction("step", on_error="undo"), run="r"), work("ok", "permanent"), RETRY_RUN],
+    "a handler that has reacted to a failure does not go on": [
+        *[send(STEP, Instruction("step", on_error="throw-again"), run="r"), work("ok", "permanent"), RETRY_RUN],
     ],
     "a retry of a run leaves decisions alone": [
         *[send(run="r"), send(run="r"), send(run="r", type="once"), send(run="r")],
@@ -58,11 +59,33 @@ EXAMPLES = {
     "waiting is free": [PAUSE, send(way=1), EIGHT_DAYS, RESUME, work("snooze"), *AN_HOUR, work("transient")],
     "each step has all attempts": [send(STEP, STEP, STEP, attempts=2), work("transient"), *[work("ok", "transient")] * 2],
     "a child ends with the deadline of its tick": [TICK, work(), work(), TICK, TEN_HOURS, TICK],
-    "a cancelled job undoes its steps": [send(STEP, SIGNAL, undo="step"), work(), Action("cancel")],
-    "a job undoes its steps after a second cancellation": [
-        *[send(SIGNAL, run="r", undo="call"), work(), Action("cancel-run"), work(), work("permanent"), work()],
-        *[Action("retry-run", number=13), work(), work(), Action("cancel"), work()],
+    "a job that is cancelled inside a later step is refunded": [send(CHARGE, STEP), work("ok", "hang"), Action("cancel")],
+    "a job is refunded at its deadline, and charged anew by a retry": [
+        *[send(Instruction("once", undo="call"), SIGNAL, deadline=3 * HOUR + 5), work(), TEN_HOURS],
+        *[work(), work(), Action("retry")],
     ],
+    "no step runs in `finally` while a step has attempts left": [send(Instruction("step", on_error="finally")), work("own")],
+    "no hotel is booked after the refund": [
+        send(Instruction("all", on_error="throw-again", branches=(call(), call())), run="r"),
+        *[work(), work("permanent"), work(), work(), RETRY_RUN],
+    ],
+    "a timeout beats a signal": [send(Instruction("first", branches=(Instruction("sleep"), SIGNAL))), work(), *AN_HOUR],
+    "a deploy that renames a charge does not charge again": [
+        *[send(Instruction("once"), SIGNAL), work(), Action("deploy"), Action("wake"), work()],
+        *[Action("deploy"), Action("retry")],
+    ],
+    "a charge whose answer was lost keeps its key": [send(Instruction("step", attempts=1)), work("own"), Action("retry", number=4)],
+    "a correction withdraws the old mails": [send(ENQUEUE), work("permanent"), Action("retry", number=4)],
+    "a shared child outlives its first run": [
+        *[send(SHARE, run="r"), send(SHARE, run="s"), work(), work(), Action("cancel-run")],
+    ],
+    "a key that is used again inherits nothing": [send(call(), ENQUEUE), Action("work"), Action("finish"), Action("reuse")],
+    "a run that is cancelled and retried at once runs": [*[send(run="r", delay=50)] * 3, Action("hurry", number=1)],
+    "a bulk cancel reaches a dead letter": [
+        *[send(run="r", delay=50), Action("dead-letter", sketch=Sketch(options=Options(run="r")))],
+        *[Action("bulk"), Action("dead", number=2)],
+    ],
+    "a failed tick does not run beside the next one": [Action("tick"), work("permanent"), Action("tick"), RETRY_RUN],
     "retention keeps a run whole": [
         *[send(SIGNAL, run="r"), send(type="brief", run="r", after="success"), work()],
         *[Action("cancel-run"), TEN_HOURS, RETRY_RUN],

@@ -1,14 +1,14 @@
 """Random histories, as plain data. An action names its job by a number, so a history still works when it is shrunk."""
 
-from collections.abc import Sequence
-from dataclasses import dataclass, fields, replace
-from functools import cache
-from typing import Any, TypeVar
+import json
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, fields, is_dataclass, replace
+from random import Random
+from typing import Any
 
-from hypothesis import strategies as st
+from jobs import DAY, HOUR, Options
 
-from model import DAY, HOUR, Options
-
+KINDS = ["swift-fifo", "swift-fair", "python"]
 LENGTHS = [12, 12, 12, 20, 20, 45]
 """Most faults need few actions. About half of the actions of a history find no job that they apply to."""
 
@@ -33,11 +33,28 @@ JUMPS = [40, 40, 10 * HOUR + 10, 8 * DAY + 10]
 # `once` is an at-most-once step, and `beside` one whose task is cancelled by a failure beside it. `share` calls a job that
 # others can call too. `race` puts a timeout of asyncio around a wait.
 INSTRUCTIONS = ["step", "step", "once", "beside", "sleep", "signal", "timed-signal", "call", "call", "share", "enqueue", "race"]
+INSTRUCTIONS += ["all", "first"]
+WAITS = ["sleep", "signal", "timed-signal", "call"]
 # What happens next in a handler. `hang` leaves it where it is. `block` does so too, and it then ignores a cancellation.
 FATES = ["ok"] * 5 + ["transient", "transient", *["permanent"] * 4, "own", "snooze", "hang", "block"]
 ACTIONS = {"send": 5, "work": 16, "pass-time": 3, "cancel": 3, "retry": 8, "advice": 3, "signal": 3, "repeat": 1, "pause": 2}
 ACTIONS |= {"cancel-run": 2, "retry-run": 5, "bulk": 2, "resolve": 5, "skip": 4, "run-now": 1, "tick": 1, "crash": 2, "mode": 1}
-ACTIONS |= {"finish": 1, "burst": 2}
+ACTIONS |= {"finish": 1, "burst": 2, "deploy": 3, "wake": 1, "dead-letter": 1, "dead": 1, "reuse": 2, "hurry": 2, "take-back": 1}
+ACTIONS |= {"give-up": 2}
+
+FEATURES = {
+    "undo": [],
+    "step-retries": [],
+    "branches": ["all", "first"],
+    "shared-children": ["share"],
+    "deploys": ["deploy", "wake"],
+    "dead-letters": ["dead-letter", "dead"],
+    "reused-keys": ["reuse"],
+    "hurry": ["hurry"],
+    "take-back": ["take-back"],
+    "advice": ["advice"],
+}
+"""What `--without` can take out of the histories, with its actions and instructions."""
 
 
 @dataclass(frozen=True)
@@ -45,8 +62,16 @@ class Instruction:
     verb: str
     child: "Sketch | None" = None
     on_error: str = "raise"
-    """`go-on` and `undo` catch the error and run another step. After `undo`, the job fails."""
+    """`go-on` and `throw-again` catch the error and run another step. `finally` tries one while the attempt ends."""
     number: int = 0
+    undo: str | None = None
+    """A `step`, a step that runs `once`, or a `call`."""
+    attempts: int | None = None
+    branches: "tuple[Instruction, ...]" = ()
+    name: str = ""
+    """The trial sets this. Its deploys set the other two."""
+    formerly: str | None = None
+    is_inserted: bool = False
 
 
 @dataclass(frozen=True)
@@ -56,8 +81,6 @@ class Sketch:
     type: str = "work"
     options: Options = Options()  # noqa: RUF009
     script: tuple[Instruction, ...] = ()
-    undo: str | None = None
-    """What its handler does after a cancellation at a wait: a `step`, a `call`, or a step and then `return`."""
 
 
 @dataclass(frozen=True)
@@ -71,60 +94,69 @@ class Action:
     fates: tuple[str, ...] = ()
 
 
-T = TypeVar("T")
-NUMBERS = st.sampled_from(range(24))
-COIN = st.booleans()
+@dataclass(frozen=True)
+class Case:
+    """A history, and the kind of worker that runs it."""
+
+    name: str
+    kind: str
+    actions: tuple[Action, ...]
 
 
-@cache
-def below(count: int) -> st.SearchStrategy[int]:
-    """Unlike `st.integers`, it prefers no number. To make a strategy takes longer than to draw from it."""
-    return st.sampled_from(range(count))
-
-
-def one_of(draw: st.DrawFn, items: Sequence[T]) -> T:
-    return items[draw(below(len(items)))]
-
-
-def chance(draw: st.DrawFn, one_in: int) -> bool:
-    return draw(below(one_in)) == one_in - 1
+def chance(random: Random, one_in: int) -> bool:
+    return random.randrange(one_in) == 0
 
 
 @dataclass
 class Generator:
     """Each history uses only some of the features, so that these meet often (Groce and others, "Swarm Testing", 2012)."""
 
-    draw: st.DrawFn
+    random: Random
     options: list[str]
     instructions: list[str]
     types: list[str]
     fates: list[str]
+    verbs: list[str]
+    undos: list[str | None]
     one_without_in: int
     """How rarely a job lacks one of the options."""
 
-    def sketch(self, depth: int) -> Sketch:
-        draw = self.draw
-        chosen = {name: one_of(draw, OPTIONS[name]) for name in self.options if not chance(draw, self.one_without_in)}
-        if "after" in chosen:
-            kinds = [chosen["after"]] + [one_of(draw, OPTIONS["after"])] * chance(draw, 3)
-            chosen["after"] = tuple((str(draw(NUMBERS)), kind) for kind in kinds)
-        type = one_of(draw, self.types)
-        length = one_of(draw, [0, 1, 2, 2, 3][: 5 - depth]) if self.instructions else 0
-        script = tuple(self.instruction(depth) for _ in range(length))
-        undo = one_of(draw, [None, "step", "return", "call"]) if script else None
-        return Sketch(type, replace(Options(), **chosen), script, undo)
+    def number(self) -> int:
+        return self.random.randrange(24)
 
-    def instruction(self, depth: int) -> Instruction:
-        verb = one_of(self.draw, self.instructions)
-        if depth == 2 and verb in ("call", "enqueue"):
+    def sketch(self, depth: int) -> Sketch:
+        random = self.random
+        chosen = {name: random.choice(OPTIONS[name]) for name in self.options if not chance(random, self.one_without_in)}
+        if "after" in chosen:
+            kinds = [chosen["after"]] + [random.choice(OPTIONS["after"])] * chance(random, 3)
+            chosen["after"] = tuple((str(self.number()), kind) for kind in kinds)
+        length = random.choice([0, 1, 2, 2, 3][: 5 - depth]) if self.instructions else 0
+        script = tuple(self.instruction(depth, random.choice(self.instructions)) for _ in range(length))
+        return Sketch(random.choice(self.types), replace(Options(), **chosen), script)
+
+    def instruction(self, depth: int, verb: str) -> Instruction:
+        random = self.random
+        if depth == 2 and verb in ("call", "enqueue", "all", "first"):
             verb = "step"
-        child = self.sketch(depth + 1) if verb in ("call", "enqueue") else None
-        return Instruction(verb, child, one_of(self.draw, ["raise", "raise", "go-on", "undo"]), self.draw(NUMBERS))
+        branches = {"all": ["call", random.choice(WAITS)], "first": random.choices(WAITS, k=2)}.get(verb, [])
+        return Instruction(
+            verb,
+            child=self.sketch(depth + 1) if verb in ("call", "enqueue") else None,
+            on_error=random.choice(["raise", "raise", "finally", "go-on", "throw-again"]),
+            number=self.number(),
+            undo=random.choice(self.undos) if verb in ("step", "once", "call") else None,
+            attempts=random.choice([None, None, 1, 2]) if verb in ("step", "once") else None,
+            branches=tuple(self.instruction(depth, branch) for branch in branches),
+        )
 
     def action(self, verb: str) -> Action:
-        sketch = self.sketch(0) if verb in ("send", "tick") else Sketch()
-        fates = tuple(one_of(self.draw, self.fates) for _ in range(3)) if verb == "work" else ()
-        return Action(verb, self.draw(NUMBERS), self.draw(NUMBERS), sketch, fates)
+        sketch = self.sketch(0) if verb in ("send", "tick", "dead-letter") else Sketch()
+        fates = tuple(self.random.choices(self.fates, k=3)) if verb == "work" else ()
+        return Action(verb, self.number(), self.number(), sketch, fates)
+
+    def actions(self, verb: str) -> list[Action]:
+        # The second `pause` resumes.
+        return [self.action(part) for part in (["pause", "send", "pass-time", "pause"] if verb == "long-pause" else [verb])]
 
 
 @dataclass(frozen=True)
@@ -146,28 +178,122 @@ THEMES = [
     Theme(["group", "after"], [], ["cancel", "retry", "burst"], ["ok", "block", "block", "permanent"]),
     Theme(["group", "debounce"], [], ["cancel", "pass-time", "retry", "skip"], ["ok", "permanent"]),
     Theme(["subject"], ["signal"], ["pause", "bulk", "signal"], ["ok", "permanent"]),
+    Theme(["deadline"], ["step", "once", "signal"], ["cancel", "retry", "resolve", "give-up", "pass-time", "advice"], FATES),
+    Theme([], ["step", "once", "signal", "call"], ["deploy", "wake", "cancel", "retry", "resolve", "advice"], ["ok"]),
+    Theme([], ["all", "first", "step"], ["signal", "cancel", "retry", "pass-time"], ["ok", "ok", "permanent", "block"]),
+    Theme(["run"], ["share"], ["cancel", "cancel-run", "retry", "retry-run"], ["ok", "permanent", "block"]),
+    Theme(["run", "delay"], [], ["dead-letter", "dead", "bulk", "take-back", "hurry", "cancel-run"], ["ok", "permanent"]),
+    Theme([], ["call", "enqueue", "step"], ["reuse", "retry"], ["ok", "ok", "ok", "permanent"]),
 ]
 
 
-@st.composite
-def histories(draw: st.DrawFn) -> list[Action]:
+def new_generator(random: Random) -> Generator:
     assert set(OPTIONS) == {option.name for option in fields(Options)}
-    # A `once` job must not be repeated. A `brief` one has a short retention.
-    types = ["work"] * 4 + ["once"] * draw(COIN) + ["brief"] * 3 * chance(draw, 12)
-    if draw(COIN):
-        theme = one_of(draw, THEMES)
-        generator = Generator(draw, theme.options, theme.instructions, types, theme.fates, one_without_in=6)
-        verbs = ["send"] * 2 + ["work"] * 7 + theme.actions * 2
+    # A `once` job must not be repeated. A `brief` one has a short retention. A `saga` undoes its steps as soon as it fails.
+    types = ["work"] * 4 + ["once"] * chance(random, 2) + ["brief"] * 3 * chance(random, 12) + ["saga"] * 3 * chance(random, 3)
+    undos: list[str | None] = [None, "step", "step", "once", "call"] if chance(random, 2) else [None]
+    if chance(random, 2):
+        theme = random.choice(THEMES)
         # A burst takes as long as ten histories.
-        verbs = [verb for verb in verbs if verb != "burst" or chance(draw, 12)]
-    else:
-        options = [name for name in OPTIONS if (draw(COIN) if name in ("run", "group", "after") else chance(draw, 3))]
-        generator = Generator(draw, options, [verb for verb in INSTRUCTIONS if chance(draw, 3)], types, FATES, one_without_in=2)
-        rarities = {"send": 1, "work": 1, "crash": 6, "mode": 6, "burst": 200}
-        verbs = [verb for verb, weight in ACTIONS.items() for verb in [verb] * weight * chance(draw, rarities.get(verb, 2))]
-    # A history shrinks towards `nothing`. It begins with jobs, and later has more of the other actions.
-    first, later = ["nothing", "send", "send", "send", "work"], ["nothing", *verbs]
-    chosen = [one_of(draw, first if number < 3 else later) for number in range(one_of(draw, LENGTHS))]
-    # The second `pause` resumes.
-    parts = {"nothing": [], "long-pause": ["pause", "send", "pass-time", "pause"]}
-    return [generator.action(part) for verb in chosen for part in parts.get(verb, [verb])]
+        verbs = [verb for verb in ["send"] * 2 + ["work"] * 7 + theme.actions * 2 if verb != "burst" or chance(random, 12)]
+        return Generator(random, theme.options, theme.instructions, types, theme.fates, verbs, undos, one_without_in=6)
+    options = [name for name in OPTIONS if chance(random, 2 if name in ("run", "group", "after") else 3)]
+    rarities = {"send": 1, "work": 1, "crash": 6, "mode": 6, "burst": 200}
+    verbs = [verb for verb, weight in ACTIONS.items() for verb in [verb] * weight * chance(random, rarities.get(verb, 2))]
+    instructions = [verb for verb in INSTRUCTIONS if chance(random, 3)]
+    return Generator(random, options, instructions, types, FATES, verbs, undos, one_without_in=2)
+
+
+def new_case(random: Random) -> Case:
+    generator = new_generator(random)
+    verbs = ["send", *random.choices(["send", "send", "work"], k=2), *random.choices(generator.verbs, k=random.choice(LENGTHS) - 3)]
+    return Case("new", random.choice(KINDS), tuple(action for verb in verbs for action in generator.actions(verb)))
+
+
+def vary(random: Random, case: Case) -> Case:
+    """Adds or changes a few actions. A rare situation usually lies next to one that is known."""
+    generator, actions = new_generator(random), [action for action in case.actions if action.verb != "burst"][: max(LENGTHS)]
+    for _ in range(random.choice([1, 2, 3, 5])):
+        place = random.randrange(len(actions))
+        old, new = actions[place], generator.action(actions[place].verb)
+        match random.randrange(6):
+            case 0:
+                actions[place] = replace(new, sketch=old.sketch)
+            case 1:
+                script = [*old.sketch.script, *new.sketch.script[:1]]
+                sketches = [replace(new.sketch, script=old.sketch.script), replace(old.sketch, script=tuple(script[-4:]))]
+                actions[place] = replace(old, sketch=random.choice(sketches))
+            case 2 | 3:
+                actions[place + 1 : place + 1] = generator.actions(random.choice(generator.verbs))
+            case _:
+                place = len(actions) - (actions[-1].verb == "finish")
+                actions[place:place] = generator.actions(random.choice(generator.verbs))
+    return replace(case, actions=tuple(actions))
+
+
+def simpler(value: Any) -> Iterator[Any]:
+    """Copies of a history, or of a part of it, that each lack one thing."""
+    if isinstance(value, tuple):
+        yield from ((*value[:place], *value[place + 1 :]) for place in reversed(range(len(value))))
+        for place, item in enumerate(value):
+            yield from ((*value[:place], one, *value[place + 1 :]) for one in simpler(item) if is_dataclass(item))
+    elif is_dataclass(value) and not isinstance(value, type):
+        for member in fields(value):
+            old = getattr(value, member.name)
+            if member.name not in ("verb", "name", "kind", "actions", "branches") and old != member.default:
+                yield replace(value, **{member.name: member.default})
+            for new in simpler(old):
+                if member.name != "branches" or len(new) == len(old):
+                    yield replace(value, **{member.name: new})
+
+
+def shrink(case: Case, test: Callable[[Case], bool]) -> Case:
+    """Leaves out one thing after another, as long as the test holds."""
+    place = 0
+    while smaller := next(iter(list(simpler(case))[place:]), None):
+        if smaller.actions and test(smaller):
+            case = smaller
+        else:
+            place += 1
+    return case
+
+
+def without(actions: Sequence[Action], features: Sequence[str]) -> tuple[Action, ...]:
+    verbs = {verb for feature in features for verb in FEATURES[feature]}
+
+    def in_script(script: Sequence[Instruction]) -> tuple[Instruction, ...]:
+        return tuple(
+            replace(
+                one,
+                child=one.child and in_sketch(one.child),
+                branches=in_script(one.branches),
+                undo=None if "undo" in features else one.undo,
+                attempts=None if "step-retries" in features else one.attempts,
+            )
+            for one in script
+            if one.verb not in verbs
+        )
+
+    def in_sketch(sketch: Sketch) -> Sketch:
+        return replace(sketch, script=in_script(sketch.script))
+
+    return tuple(replace(action, sketch=in_sketch(action.sketch)) for action in actions if action.verb not in verbs)
+
+
+def to_json(case: Case) -> str:
+    def changed(value: Any) -> dict[str, object]:
+        return {one.name: getattr(value, one.name) for one in fields(value) if getattr(value, one.name) != one.default}
+
+    return json.dumps(case, default=changed, separators=(",", ":"))
+
+
+def from_json(text: str) -> Case:
+    types = {"actions": Action, "sketch": Sketch, "child": Sketch, "options": Options, "script": Instruction, "branches": Instruction}
+
+    def read(value: Any, type: Any) -> Any:
+        if isinstance(value, list):
+            return tuple(read(item, type) for item in value)
+        return type(**{name: read(item, types.get(name)) for name, item in value.items()}) if isinstance(value, dict) else value
+
+    case: Case = read(json.loads(text), Case)
+    return case

@@ -18,12 +18,11 @@ import urllib3
 from psycopg import sql
 from rig import PATIENCE, Processes, Servers, until
 
-KINDS = ["swift-fifo", "swift-fair", "python"]
 Document = dict[str, Any]
 
 
 class Connection:
-    """One attempt of a puppet: see puppet.py."""
+    """One attempt of a puppet, or one undo: see puppet.py."""
 
     def __init__(self, connection: socket.socket) -> None:
         connection.settimeout(PATIENCE)
@@ -48,6 +47,19 @@ class Connection:
     def close(self) -> None:
         self.lines.close()
         self.socket.close()
+
+
+class NoConnection(Connection):
+    """Stands in while the model runs alone."""
+
+    def __init__(self) -> None:
+        self.hello = {}
+
+    def ask(self, verb: str, **members: object) -> dict[str, str]:
+        return {}
+
+    def close(self) -> None:
+        pass
 
 
 def is_readable(one: socket.socket, seconds: float) -> bool:
@@ -150,8 +162,8 @@ class Lane:
                 return found
             position = {"after": page["next"]}
 
-    def send(self, way: str, job: Document) -> bool:
-        """Returns whether the job was accepted."""
+    def send(self, way: str, job: Document, is_broken: bool = False) -> bool:
+        """Returns whether the job was accepted. The body of a broken message is no JSON."""
         if way == "http":
             return self.request("POST /v1/jobs", body=job)[0] < 300
         if way == "sql":
@@ -166,7 +178,8 @@ class Lane:
             headers={f"x-gaia-{name.replace('_', '-')}": value for name, value in options.items()},
             delivery_mode=2,
         )
-        self.channel.basic_publish("gaia.jobs", "ordered." * ("group" in job) + job["type"], json.dumps(job["payload"]), about)
+        body = json.dumps(job["payload"]) + "{" * is_broken
+        self.channel.basic_publish("gaia.jobs", "ordered." * ("group" in job) + job["type"], body, about)
         return True
 
     def _send_by_sql(self, job: Document) -> bool:
@@ -193,10 +206,20 @@ class Lane:
         for key in keys:
             self.database.execute("select gaia.cancel(%s, %s)", [self.name, key])
 
-    def pass_time(self, keys: list[str], minutes: int) -> None:
+    def dead_since(self, key: str) -> object:
+        """When the ledger has last noted a dead letter with this key."""
+        return self.database.execute("select at from gaia.dead_letter where subsystem = %s and key = %s", [self.name, key]).fetchone()
+
+    def delete(self, keys: list[str]) -> None:
+        """Deletes the first job as retention does, when the results of all are published. Retention would come 15 s later."""
+        needed = "select from unnest(%s::text[]) key, gaia.need_for(%s, key) where is_needed"
+        until(lambda: not self.database.execute(needed, [keys, self.name]).rowcount)
+        self.database.execute("select gaia.delete_jobs(%s, %s::text[])", [self.name, keys[:1]])
+
+    def pass_time(self, keys: list[str], runs: list[str], minutes: int) -> None:
         """The one way to move time: all times in the rows of these jobs go back. So other lanes keep their own clocks.
 
-        It knows no table or column.
+        It knows no table or column, but for the time at which a run was retried, which the fleet compares with those of its jobs.
         """
         shift = "{0} = {0} - make_interval(mins => %(minutes)s)"
         while True:
@@ -208,4 +231,7 @@ class Lane:
                         statement = sql.SQL("update gaia.{} set {} where subsystem = %(name)s and key = any (%(keys)s)")
                         values = {"minutes": minutes, "name": self.name, "keys": keys}
                         self.database.execute(statement.format(sql.Identifier(table), changes), values)
+                changes = sql.SQL(", ").join(sql.SQL(shift).format(sql.Identifier(name)) for name in ("lifted_at", "lift_seen_at"))
+                statement = sql.SQL("update gaia.run_cancellation set {} where run = any (%(runs)s)")
+                self.database.execute(statement.format(changes), {"minutes": minutes, "runs": runs})
                 return

@@ -6,127 +6,12 @@ An action that the fleet must refuse raises `Refused`, and changes nothing. All 
 """
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
 from typing import Literal, TypeVar
 
+from jobs import ATTEMPTS, DAY, FINAL, HOUR, NOT_NEEDED, STOPPED, UNDO, WEEK, Ending, Job, Letter, Moment, Need, Options
+from jobs import Refused, State, Step, Undecided
+
 T = TypeVar("T")
-
-HOUR, DAY, WEEK = 60, 24 * 60, 7 * 24 * 60
-ATTEMPTS = 10
-
-State = Literal["waiting", "running", "succeeded", "discarded", "cancelled", "indeterminate"]
-STOPPED = ("discarded", "cancelled", "indeterminate")
-
-
-class Refused(Exception):
-    pass
-
-
-@dataclass(frozen=True)
-class Options:
-    """What a producer asks for."""
-
-    subject: str | None = None
-    run: str | None = None
-    priority: int | None = None
-    group: str | None = None
-    skips: bool = False
-    """Whether its group goes on if it fails."""
-    debounce: int | None = None
-    debounce_max: int | None = None
-    delay: int | None = None
-    expiry: int | None = None
-    deadline: int | None = None
-    attempts: int | None = None
-    backoff: int = 0
-    after: tuple[tuple[str, str], ...] = ()
-    """The keys of upstream jobs, each with `success`, `always` or `on_failure`."""
-
-
-@dataclass
-class Need:
-    """A job waits for another one. `plan`: the other job has enqueued it."""
-
-    key: str
-    kind: str
-    since: int
-    is_met: bool = False
-
-    @property
-    def is_strict(self) -> bool:
-        return self.kind in ("success", "plan")
-
-
-@dataclass
-class Step:
-    kind: Literal["step", "sleep", "signal", "call"]
-    state: Literal["started", "waiting", "again", "succeeded", "failed", "timed-out", "cancelled"]
-    """`again`: a retry lets a call run its child again."""
-    until: int | None = None
-    child: str | None = None
-    is_caught: bool = False
-    """It has not succeeded, and the handler went on to another step."""
-
-
-@dataclass(eq=False)
-class Job:
-    key: str
-    type: str
-    """`once` must not be repeated."""
-    options: Options
-    version: int
-    """Stands for the payload."""
-    place: int
-    """The order of sending."""
-    state: State = "waiting"
-    code: str | None = None
-    """Why it has stopped."""
-    subject: str | None = None
-    run: str | None = None
-    priority: int = 0
-    skips: bool = False
-    is_cleanup: bool = False
-    is_child: bool = False
-    """A call has created it."""
-
-    needs: list[Need] = field(default_factory=list)
-    not_before: int = 0
-    expires_at: int | None = None
-    deadline_at: int | None = None
-    aged_from: int | None = None
-    attempt: int = 0
-    has_begun: bool = False
-    """Since it was sent or retried."""
-    has_ever_begun: bool = False
-
-    steps: dict[str, Step] = field(default_factory=dict)
-    awaited: Step | None = None
-    """The wait in which its last attempt has ended."""
-    signals: dict[str, int] = field(default_factory=dict)
-    children: set[str] = field(default_factory=set)
-    revisions: dict[str, int] = field(default_factory=dict)
-    """Counts the new idempotency keys of each step, and under the name "" those of the job."""
-
-    must_stop: bool = False
-    is_undoing: bool = False
-    stopping: set[str] = field(default_factory=set)
-    """The children that its cancellation or its deadline must reach."""
-    reached: set[str] = field(default_factory=set)
-    """Those that it has reached. It waits for their end, also if another job begins to need them."""
-    is_given_up: bool = False
-    """A person has cancelled it."""
-    is_dropped: bool = False
-    """A person has dropped it, or has resolved it as discarded."""
-    was_interrupted: bool = False
-
-    can_be_replaced: bool = False
-    ready_at: int | None = None
-    replacing_since: int = 0
-    replaced_by: "Job | None" = None
-
-    @property
-    def has_ended(self) -> bool:
-        return self.state not in ("waiting", "running")
 
 
 class Model:
@@ -139,7 +24,15 @@ class Model:
         self.cancelled_runs: dict[str, bool] = {}
         """For each, whether its clean-up is cancelled too."""
         self.cancelled_early: set[str] = set()
+        self.cancelled_in_bulk: set[str] = set()
+        """The keys that only the last bulk action has cancelled."""
+        self.letters: dict[str, Letter] = {}
         self.schedule: Options | None = None
+        self._exclusive_ticks: str | None = None
+        """How the runs of the schedule begin, if they must not overlap."""
+        self._released: set[str] = set()
+        """Jobs that a dependent has stopped waiting for."""
+        self._events = 0
         self._places = 0
 
     # Producers
@@ -156,12 +49,15 @@ class Model:
         job.not_before = self.now + (options.delay or 0)
         job.expires_at = options.expiry and self.now + options.expiry
         job.can_be_replaced = options.debounce is not None
+        self.letters.pop(key, None)
         if parent:
+            job.parent, job.has_own_run = parent, job.run not in (None, parent.run)
             job.subject = job.subject or parent.subject
             job.run = job.run or (None if options.debounce else parent.run)
             job.is_cleanup |= job.run == parent.run and (parent.is_cleanup or parent.is_undoing)
         if key in self.cancelled_early:
-            self.cancel(key)
+            job.is_given_up = True
+            self._end(job, "cancelled")
         return job
 
     def _check(self, key: str, options: Options) -> None:
@@ -190,163 +86,339 @@ class Model:
     def signal(self, job: Job, name: str) -> None:
         if name in job.signals:
             return
-        if job.state in ("succeeded", "discarded", "cancelled") or job.options.debounce:
+        # A job that has failed keeps the signal for its retry.
+        if job.state in ("succeeded", "cancelled") or job.is_dropped or job.options.debounce:
             raise Refused("nobody would read it")
-        job.signals[name] = self.now
+        job.signals[name] = self._moment()
 
-    def tick(self, schedule: str, key: str, type: str, options: Options, can_overlap: bool) -> Job:
-        """A schedule starts a run. Rule 5: for its overlap, any job of an earlier run counts."""
-        self.schedule = options
-        for job in [] if can_overlap else self.jobs.values():
-            if (
-                (job.run or "").startswith(schedule)
-                and not job.has_ended
-                and (job.key == job.run or not self.needs_operator(job))
-            ):
-                raise Refused("overlap")
+    def _moment(self) -> Moment:
+        return self.now, self._events + 1
+
+    def tick(self, schedule: str, key: str, type: str, options: Options, can_overlap: bool, is_forced: bool) -> Job:
+        """A schedule starts a run."""
+        self.schedule, self._exclusive_ticks = options, None if can_overlap else schedule
+        if self.overlaps(key) and not is_forced:
+            raise Refused("overlap")
         job = self.send(key, type, options)
         job.run = key
         return job
 
-    # Handlers. Each method returns what the handler gets: `ok`, the code of an error, or `wait`, which ends the attempt.
+    def overlaps(self, run: str | None) -> bool:
+        """Whether another tick keeps this one from running. Rule 5: any job of its run counts."""
+        schedule = self._exclusive_ticks
+        if not (schedule and run and run.startswith(schedule)):
+            return False
+        others = [job for job in self.jobs.values() if job.run != run and (job.run or "").startswith(schedule)]
+        return any(not job.has_ended and (job.key == job.run or not self.needs_operator(job)) for job in others)
 
-    def begin_step(self, job: Job, name: str, is_once: bool) -> str:
-        """Returns `body` if the body must run. Rule 1: a recorded step does not run again. Rule 2: nor does a caught one."""
-        if step := job.steps.get(name):
-            return "ok" if step.state == "succeeded" else "failed"
-        if is_once:
-            job.steps[name] = Step("step", "started")
-        return "body"
+    def can_delete(self, job: Job) -> bool:
+        """Whether retention could delete the job, with no other one left that needs it."""
+        family = reach([job], lambda one: [child for child in self.jobs.values() if child.parent is one])
+        users = [user for one in family for user in self._dependents(one) + [caller for caller, _ in self._calls_of(one)]]
+        return all(one.state == "succeeded" and not one.run for one in family) and family.issuperset(users)
 
-    def end_step(self, job: Job, name: str, outcome: str) -> str:
-        """`own` is an error that does not say whether the step has had its effect."""
-        if outcome == "ok":
-            self._record(job, name, Step("step", "succeeded"))
-            self._start_afresh(job)
-        elif outcome != "own":
-            job.steps.pop(name, None)
-        return "ok" if outcome == "ok" else "failed"
+    def delete(self, job: Job) -> None:
+        """Retention deletes a job. Its children stay, and the next job with its key inherits nothing."""
+        for dependent in self._dependents(job):
+            dependent.needs = [need for need in dependent.needs if need.key != job.key]
+        del self.jobs[job.key]
 
-    def catch(self, job: Job, name: str, next_step: str) -> None:
-        """Rule 2: a step or a wait has failed, and the handler goes on with another step."""
-        if name not in job.steps:
-            self._record(job, name, Step("step", "failed", is_caught=True))
-        job.steps[name].is_caught |= next_step not in job.steps
+    # Handlers. Each method returns what the handler gets: `ok`, or the code of an error. `wait`, `retry`, `snooze`, `unsafe`
+    # and `skipped` end the attempt, whatever the handler does next.
 
-    def _record(self, job: Job, name: str, step: Step) -> Step:
-        """Rule 2: to go on after a failure is a decision."""
-        for earlier in job.steps.values():
-            earlier.is_caught |= earlier.state in ("failed", "timed-out", "cancelled")
-        job.steps[name] = step
+    def visit(self, job: Job, name: str, has_undo: bool = False, is_inserted: bool = False) -> str | None:
+        """The handler comes to a step or a wait. Returns None if that must go ahead. Rule 1: a recorded one does not run again."""
+        step = job.steps.get(name)
+        if job.is_undoing:
+            # Rule 4: the replay only finds the undos, and stops at the last one.
+            job.unreached -= {name} if has_undo else set()
+            return self._result(step) if job.unreached and step and step.has_ended else "cancelled"
+        job.unreached.discard(name)
+        if not step:
+            # A deploy must not let a job pass by a step whose effect counts.
+            return "skipped" if job.unreached and not is_inserted else None
+        if has_undo:
+            step.undo = self._undo_of(job)
+        return self._result(step) if step.has_ended else None
+
+    @staticmethod
+    def _undo_of(job: Job) -> str:
+        return "on-failure" if job.type == "saga" else "on-cancel"
+
+    @staticmethod
+    def _result(step: Step) -> str:
+        failure = "call.failed" if step.kind == "call" else "failed"
+        return {"succeeded": "ok", "timed-out": "signal.timed-out"}.get(step.state, failure)
+
+    def _is_guarded(self, job: Job, name: str) -> bool:
+        step = job.steps[name]
+        if step.is_skipped or step.state in ("skipped", "withdrawn", "again") or step.branch or name.startswith(UNDO):
+            return False
+        if step.kind == "sleep":
+            return not self._end_of(job, name) and step.state == "waiting"
+        if step.state == "waiting" or (step.undo and (step.state == "succeeded" or step.is_uncertain)):
+            return True
+        if step.kind == "step":
+            return step.is_once and step.state == "succeeded"
+        return step in job.awaited and step.ended_after == job.steps_begun
+
+    def remove(self, job: Job, name: str) -> str:
+        """The handler says that a deploy has removed a step."""
+        if job.is_undoing or name not in job.unreached:
+            return "ok"
+        if name in job.outstanding or (job.steps[name].undo and job.steps[name].is_uncertain):
+            return "step.invalid"
+        job.unreached.remove(name)
+        self._skip_step(job.steps[name])
+        return "ok"
+
+    def _skip_step(self, step: Step) -> None:
+        if step.is_open:
+            self._withdraw(step)
+        step.is_skipped, step.is_in_doubt, step.keeps_key, step.failures = step.has_ended, False, False, 0
+        step.state = step.state if step.has_ended else "skipped"
+
+    def _begin(self, job: Job, name: str, kind: Literal["step", "sleep", "signal", "call"], has_undo: bool) -> Step:
+        step = job.steps.setdefault(name, Step(kind, "again"))
+        if step.state not in ("running", "retrying"):
+            job.steps_begun += 1
+            step.began = job.steps_begun
+        step.is_in_doubt = step.is_uncertain
+        step.undo = self._undo_of(job) if has_undo else step.undo if step.is_in_doubt else None
         return step
+
+    def _finish(self, job: Job, step: Step, state: Literal["succeeded", "failed", "timed-out"]) -> None:
+        step.state, step.ended_after = state, job.steps_begun
 
     def _start_afresh(self, job: Job) -> None:
         """Rule 3: attempts and age start again with each step that ends."""
         job.attempt, job.aged_from = 1, self.now
 
+    def begin_body(self, job: Job, name: str, is_once: bool, has_undo: bool) -> None:
+        """Only a step whose interruption matters is recorded before its body runs."""
+        if is_once or has_undo:
+            is_new = name not in job.steps
+            step = self._begin(job, name, "step", has_undo)
+            step.is_new = is_new
+            step.state, step.is_once = "started" if is_once else "running", is_once
+
+    def end_body(self, job: Job, name: str, outcome: str, is_announced: bool, attempts: int | None) -> str:
+        """`own` is an error that does not say whether the step has had its effect."""
+        if outcome == "snooze":
+            if is_announced and job.steps[name].is_new:
+                del job.steps[name]
+            elif is_announced:
+                job.steps[name].state = "again"
+            return "snooze"
+        step = job.steps[name] if is_announced else self._begin(job, name, "step", has_undo=False)
+        step.failures += outcome != "ok"
+        step.was_refused = outcome == "permanent"
+        step.is_in_doubt = outcome == "own" or (step.is_in_doubt and outcome != "ok" and (step.keeps_key or not step.was_refused))
+        if outcome == "own" and (step.is_once or job.type == "once"):
+            step.state = "started"
+            return "unsafe"
+        if outcome in ("transient", "own") and step.failures < (attempts or job.options.attempts or ATTEMPTS):
+            step.state = "retrying"
+            return "retry"
+        self._finish(job, step, "succeeded" if outcome == "ok" else "failed")
+        self._start_afresh(job)
+        return self._result(step)
+
     def wait(self, job: Job, name: str, kind: Literal["sleep", "signal"], time: int | None) -> str:
-        if name not in job.steps:
+        if name not in job.steps or job.steps[name].state != "waiting":
             if kind == "signal" and job.options.debounce:
                 return "step.invalid"
-            self._record(job, name, Step(kind, "waiting", until=time and self.now + time))
-        elif job.steps[name].state != "waiting":
-            return self._result(job.steps[name])
+            step = self._begin(job, name, kind, has_undo=False)
+            # A sleep that a retry has reopened keeps its time.
+            step.state, step.until = "waiting", (kind == "sleep" and step.until) or (time and self.now + time)
         return self._ask(job, name)
 
-    def call(self, job: Job, name: str, key: str, type: str, options: Options, version: int) -> str:
+    def child_revision(self, job: Job, name: str, key: str) -> int:
+        """Tells the children of one call apart. That of an earlier job with the same key is none of them."""
+        if key in self.jobs and self.jobs[key].parent is not job:
+            job.revisions.setdefault(name, 1)
+        return job.revisions.get(name, 0)
+
+    def call(self, job: Job, name: str, key: str, type: str, options: Options, version: int, has_undo: bool) -> str:
         """Rule 4: a called child belongs to its caller."""
         step, child = job.steps.get(name), self.jobs.get(key)
-        if step and step.state not in ("waiting", "again"):
-            return self._result(step)
-        if not step or step.state == "again":
-            group = options.group if not child else child.options.group if child.state != "succeeded" else None
-            callers = reach([job], lambda one: [caller for caller, _ in self._calls_of(one, "waiting")])
-            if options.debounce or (group and any(caller.options.group == group for caller in callers)):
+        if step and step.state == "waiting":
+            return self._ask(job, name)
+        group = options.group if not child else child.options.group if child.state != "succeeded" else None
+        callers = reach([job], lambda one: [caller for caller, _ in self._calls_of(one, "waiting")])
+        if options.debounce or (group and any(caller.options.group == group for caller in callers)):
+            return "step.invalid"
+        if not child:
+            try:
+                child = self.send(key, type, options, version, parent=job)
+            except Refused:
                 return "step.invalid"
-            if not child:
-                try:
-                    child = self.send(key, type, options, version, parent=job)
-                except Refused:
-                    return "step.invalid"
-                child.is_child = True
-                child.priority = job.priority * self.is_fair if options.priority is None else options.priority
-            elif self._is_orphan(child) or (step and not self._own_objection(child)):
-                self._run_again([child], is_named=True, version=version if child.is_child else None)
-            job.children.add(key)
-            step = step or self._record(job, name, Step("call", "waiting"))
-            step.state, step.child = "waiting", key
+            child.is_child = True
+            child.priority = job.priority * self.is_fair if options.priority is None else options.priority
+        elif step and step.is_open:
+            self._revive(job, child, can_have_failed=True, version=version)
+        elif child.version != version:
+            return "step.invalid"
+        else:
+            self._revive(job, child, can_have_failed=False, version=version)
+        job.children.add(key)
+        step = self._begin(job, name, "call", has_undo)
+        step.state, step.child, step.is_stopping = "waiting", key, False
         return self._ask(job, name)
 
+    def _revive(self, caller: Job, child: Job, can_have_failed: bool, version: int) -> None:
+        """Rule 2: a child that was cancelled only because of one caller runs again for another, and leaves a cancelled run."""
+        runs_again = (can_have_failed or self._is_orphan(child)) and not self._child_objection(child)
+        moves = (runs_again or not child.has_ended) and self._can_inherit(caller, child)
+        family = self._move(child, caller) if moves else []
+        if runs_again:
+            self._run_again([child], is_named=True, version=version)
+        self._run_again([one for one in family if one.state == "cancelled" and not one.is_child])
+
     def _is_orphan(self, child: Job) -> bool:
-        """Rule 2: a child that was cancelled only because of one caller runs again for another."""
-        return child.is_child and child.state == "cancelled" and not self._own_objection(child)
+        return child.is_child and child.state == "cancelled" and not self._child_objection(child)
+
+    def _can_inherit(self, heir: Job, child: Job) -> bool:
+        can_leave = child.is_child and not child.has_own_run and self._is_run_cancelled(child)
+        return can_leave and not self._is_run_cancelled(heir, is_cleanup=heir.is_undoing)
+
+    def _family(self, head: Job) -> list[Job]:
+        """A job, and those of its run that work for it."""
+
+        def members(job: Job) -> list[Job]:
+            called = [step.child for step in job.steps.values() if step.is_open]
+            children = [one for one in self.jobs.values() if one.parent is job or (one.is_child and one.key in called)]
+            return [one for one in children if one.run == head.run and not one.has_own_run]
+
+        return sorted(reach([head], members), key=lambda job: job.place)
+
+    def _move(self, child: Job, heir: Job) -> list[Job]:
+        family = [one for one in self._family(child) if one.state != "succeeded"]
+        for one in family:
+            one.run, one.is_cleanup = heir.run, one.is_cleanup or heir.is_cleanup or heir.is_undoing
+        return family
 
     def _ask(self, job: Job, name: str) -> str:
         step = job.steps[name]
-        step.state = self._end_of(job, name) or "waiting"
-        if step.state != "waiting":
-            self._start_afresh(job)
-            return self._result(step)
-        job.awaited = step
-        return "wait"
+        if not (end := self._end_of(job, name)):
+            return "wait"
+        self._finish(job, step, end)
+        self._start_afresh(job)
+        return self._result(step)
 
     def _end_of(self, job: Job, name: str) -> Literal["succeeded", "failed", "timed-out"] | None:
         step = job.steps[name]
+        if step.branch:
+            return None if any(one.is_stopping for one in job.steps.values()) else "succeeded"
         if step.child:
             state = self.jobs[step.child].state
             return "succeeded" if state == "succeeded" else "failed" if state in ("discarded", "cancelled") else None
-        if step.kind == "signal" and name in job.signals and (step.until is None or job.signals[name] < step.until):
+        if step.kind == "signal" and name in job.signals and (step.until is None or job.signals[name][0] < step.until):
             return "succeeded"
         if step.until is not None and step.until <= self.now:
             return "succeeded" if step.kind == "sleep" else "timed-out"
         return None
 
-    @staticmethod
-    def _result(step: Step) -> str:
-        return {"succeeded": "ok", "failed": "call.failed", "timed-out": "signal.timed-out"}.get(step.state, step.state)
+    def _withdraw(self, step: Step, group: str | None = None) -> None:
+        step.is_stopping, step.has_asked = step.kind == "call" and step.is_open, False
+        step.state, step.group, step.ended_after = "withdrawn", group, None
+
+    def failed_branch(self, job: Job, names: list[str]) -> str | None:
+        """The wait that stops the group `all`, if one has failed."""
+        ends = {name: self._end_of(job, name) if step.state == "waiting" else step.state for name, step in job.steps.items()}
+        failed = [name for name in names if ends.get(name) in ("failed", "timed-out")]
+        if len(failed) > 1 or (failed and any(ends.get(name) in (None, "again", "skipped") for name in names)):
+            raise Undecided("one branch fails while the other one begins or fails")
+        return next(iter(failed), None)
+
+    def first_branch(self, job: Job, names: list[str]) -> str | None:
+        """The wait that wins the group `first`, if one is over."""
+
+        def moment(name: str) -> Moment:
+            step = job.steps[name]
+            if step.child:
+                return self.jobs[step.child].ended_at
+            return job.signals[name] if (step.kind, step.state) == ("signal", "succeeded") else (step.until or 0, 0)
+
+        ended = sorted((name for name in names if job.steps[name].has_ended), key=moment)
+        if len(set(map(moment, ended))) < len(ended):
+            raise Undecided("two waits end at the same time")
+        return next(iter(ended), None)
+
+    def choose_branch(self, job: Job, name: str, kind: Literal["all", "first"], branch: str, names: list[str]) -> str:
+        """The handler goes on only when the children of the other branches have ended. So no hotel is booked after the refund."""
+        if name not in job.steps:
+            job.steps[name] = Step(kind, "waiting", ended_after=job.steps_begun, branch=branch)
+            job.steps[branch].ended_after, job.steps[branch].group = job.steps_begun, name if kind == "first" else None
+            for step in [job.steps[other] for other in names if other != branch]:
+                # A call that has succeeded too has had its effect, so it stays.
+                if step.is_open or (kind == "first" and (step.kind, step.state) != ("call", "succeeded")):
+                    self._withdraw(step, name)
+        if job.steps[name].state == "waiting":
+            if not self._end_of(job, name):
+                return "wait"
+            job.steps[name].state = "succeeded"
+            self._start_afresh(job)
+        return "ok"
 
     def enqueue(self, parent: Job, key: str, type: str, options: Options, before: Job | None) -> str:
         """Rule 5: no part of a plan starts before the whole plan exists."""
+        old = self.jobs.get(key)
+        if old and old.parent is not parent:
+            self.delete(old)
+            old = None
+        is_outdated = old and old.version != parent.version and not old.has_ever_begun and self._is_decided(old)
+        replaced = self.jobs.pop(key) if old and (old.code == "withdrawn" or is_outdated) else None
         is_new = key not in self.jobs
         try:
             job = self.send(key, type, options, parent.version, parent)
         except Refused:
+            self.jobs |= {key: replaced} if replaced else {}
             return "workflow.invalid"
         if job.version != parent.version:
-            # The payload of a child follows from that of its parent. It can be corrected until the child is released.
-            if all(need.kind != "plan" for need in job.needs):
-                return "workflow.invalid"
-            job.version = parent.version
-        if is_new and not parent.is_undoing:
+            return "workflow.invalid"
+        if is_new:
             job.needs.append(Need(parent.key, "plan", self.now))
+        if replaced:
+            # The jobs that name its key now wait for the new job, also if they had given up.
+            job.signals, dependents = replaced.signals, self._dependents(job)
+            stopped = [one for one in dependents if not (one.has_ever_begun or self._own_objection(one)) and one.state == "cancelled"]
+            self._run_again(stopped, repeat=[one.key for one in stopped if one.code == "not-needed"])
         if before and all(need.key != key for need in before.needs):
-            before.needs.append(Need(key, "success", self.now))
+            before.needs.append(Need(key, "success", self.now, is_from_before=True))
         return "ok"
 
-    def end_attempt(self, job: Job, outcome: str) -> None:
-        """The outcome is `ok`, `wait`, `snooze` (for an hour), `cancelled`, or the kind of an error.
+    def end_attempt(self, job: Job, outcome: str, steps: Iterable[str] = (), step_backoff: int | None = None) -> None:
+        """The outcome is `ok`, `cancelled`, the kind of an error, or something else that ends an attempt. A snooze takes an hour.
 
-        `handled` is a permanent error of a step that the handler has caught, and has thrown again after other steps.
+        `steps` are the waits that it has ended in, or the step whose error it has failed with.
         """
         age = self.now - (job.aged_from or 0)
+        job.failed_step = job.failed_step if job.ending else next(iter(steps), None)
         if outcome == "ok":
-            self._end(job, "cancelled" if job.is_undoing else "succeeded")
-        elif any(step.state == "started" for step in job.steps.values()):
+            self._close(job, "succeeded")
+        elif job.started:
             self._end(job, "indeterminate")
         elif outcome == "cancelled" or job.must_stop:
-            self._end(job, "cancelled")
             job.was_interrupted = True
-        elif outcome == "own" and job.type == "once":
-            self._end(job, "indeterminate")
+            self._close(job, "cancelled")
+        elif outcome == "skipped" or (outcome == "own" and job.type == "once"):
+            self._end(job, "indeterminate", outcome)
         elif outcome == "wait":
             job.state, job.attempt, job.aged_from = "waiting", 0, None
-            for other in self.jobs.values():
-                other.needs = [need for need in other.needs if (need.key, need.kind) != (job.key, "plan")]
+            job.awaited, job.is_parked = [job.steps[name] for name in steps if job.steps[name].state == "waiting"], True
+            if job.ending:
+                job.ending.replay = "none"
+            else:
+                for other in self.jobs.values():
+                    other.needs = [need for need in other.needs if (need.key, need.kind) != (job.key, "plan")]
         else:
-            pause = min(max(HOUR, age // 10), DAY) if outcome == "snooze" else job.options.backoff
-            is_spent = outcome != "snooze" and job.attempt >= (job.options.attempts or ATTEMPTS)
-            if outcome in ("permanent", "handled") or is_spent or age + pause > WEEK:
-                self._end(job, "discarded", outcome)
+            backoff = job.options.backoff if step_backoff is None else step_backoff
+            pause = min(max(HOUR, age // 10), DAY) if outcome == "snooze" else backoff
+            # The attempts of the job do not limit those of a step.
+            is_spent = outcome in ("transient", "own") and job.attempt >= (job.options.attempts or ATTEMPTS)
+            if outcome == "permanent" or is_spent or age + pause > WEEK:
+                self._close(job, "discarded", outcome)
             else:
                 job.state, job.not_before = "waiting", self.now + pause
                 job.attempt -= outcome == "snooze"
@@ -356,44 +428,118 @@ class Model:
         for job in self.jobs.values():
             if job.state != "running":
                 continue
-            if job.type == "once" or any(step.state == "started" for step in job.steps.values()):
+            if job.type == "once" or job.started:
                 self._end(job, "indeterminate")
             elif job.must_stop:
-                self._end(job, "cancelled")
+                self._close(job, "cancelled")
             else:
                 job.state, job.attempt = "waiting", job.attempt - 1
 
-    def _end(self, job: Job, state: State, code: str | None = None) -> None:
-        job.state, job.code, job.awaited = state, code, None
-        if code == "deadline" or state == "cancelled":
-            job.stopping |= {step.child for step in job.steps.values() if step.child and step.state in ("waiting", "again")}
+    # How a job ends
+
+    def _close(self, job: Job, state: State, code: str | None = None, drops: bool = False) -> None:
+        """Rule 4: called children end before their caller, and a job that ends badly undoes its steps. Every ending comes here."""
+        is_saga = any(step.undo == "on-failure" for step in job.steps.values())
+        winds_down = state == "cancelled" or (state == "discarded" and (drops or code == "deadline" or is_saga))
+        children = [self.jobs[step.child] for step in job.steps.values() if step.child and (step.is_open or step.is_stopping)]
+        has_children = any(child.is_child and child.state not in FINAL for child in children)
+        if job.ending and job.ending.winds_down:
+            job.ending.replay = "done"
+        elif job.ending or has_children or (winds_down and self.needs_undo(job)):
+            job.ending = Ending(state, code, drops, winds_down)
+        else:
+            return self._end(job, state, code, drops)
+        if job.has_ended and job.options.group and job.skips:
+            raise Undecided("no rule gives a job its place in a group that has gone on without it")
+        job.state, job.code, job.must_stop, job.is_parked = "waiting", None, False, False
+        job.deadline_at, job.expires_at, job.not_before = None, None, self.now
+
+    def _end(self, job: Job, state: State, code: str | None = None, drops: bool = False) -> None:
+        self._released |= {need.key for need in self._open_needs(job) if need.kind == "success"}
+        job.state, job.code, job.is_dropped, job.is_parked, job.ended_at = state, code, drops, False, self._moment()
+        job.was_refused = code in ("permanent", "expired") or (state == "cancelled" and job.was_refused and not job.has_begun)
+        if state in FINAL:
+            job.ending = None
+            for step in [step for step in job.steps.values() if step.is_open]:
+                self._withdraw(step)
+
+    def needs_undo(self, job: Job) -> bool:
+        steps = [step for step in job.steps.values() if step.undo]
+        may_succeed = any(step.is_uncertain or step.is_open or step.is_stopping for step in steps)
+        return bool(may_succeed or job.outstanding or self._calls_to_give_up(job))
+
+    def _calls_to_give_up(self, job: Job) -> list[tuple[Step, Job]]:
+        """The children that have failed, keep steps that need an undo, and are of no use to any other job."""
+        calls = [(step, self.jobs[step.child]) for name, step in job.steps.items() if step.child and not name.startswith(UNDO)]
+        calls = [(step, child) for step, child in calls if child.state == "discarded" and not (child.is_dropped or step.is_skipped)]
+        return [(step, child) for step, child in calls if child.is_child and not self._needers(child) and self.needs_undo(child)]
 
     # Operators
 
     def cancel(self, key: str, is_decision: bool = True) -> None:
-        job = self.jobs.get(key)
-        if not job:
-            self.cancelled_early.add(key)
+        job = self.jobs[key]
+        if is_decision:
+            self.cancelled_in_bulk.discard(key)
+        if job.ending and job.ending.winds_down:
+            job.is_given_up |= is_decision and job.ending.state == "cancelled"
             return
-        if job.has_ended:
-            raise Refused("it has ended")
+        if (job.has_ended or job.ending) and job.code != "skipped":
+            # To cancel a job that has failed means to give it up, so that its steps are undone.
+            has_failed = (job.ending or job).state == "discarded" or (job.state == "indeterminate" and job.started)
+            if not (has_failed and not job.is_dropped and self.needs_undo(job)):
+                raise Refused("it has ended")
         job.is_given_up |= is_decision
-        if job.is_undoing:
-            return
-        job.stopping = {step.child for step in job.steps.values() if step.child and step.state in ("waiting", "again")}
         if job.state == "running":
             job.must_stop = True
-        elif job.awaited:
-            # Rule 4: it gets the cancellation at its wait, and can undo its steps.
-            job.awaited.state, job.is_undoing, job.deadline_at = "cancelled", True, None
         else:
-            self._end(job, "cancelled")
+            self._close(job, "cancelled")
+
+    def reached_by_cancel(self, jobs: list[Job], run: str | None) -> list[Job]:
+        """Of the jobs that a filter has matched, leaves out the children that others need. `run` is that of the filter."""
+
+        def is_shared(child: Job) -> bool:
+            others = [one for one in self._needers(child) if one not in jobs]
+            is_of_run = run and not child.has_own_run and any(one.run != run for one in others)
+            return child.is_child and bool(others) and bool(self._follows_caller(child, jobs) or is_of_run)
+
+        spared = [one for child in jobs if is_shared(child) for one in self._family(child)]
+        return [job for job in jobs if job not in spared]
+
+    def _follows_caller(self, child: Job, jobs: list[Job]) -> bool:
+        return child.is_child and any(caller in jobs for caller, _ in self._calls_of(child, "waiting", "again"))
+
+    def cancel_in_bulk(self, jobs: list[Job], letters: list[str]) -> None:
+        """Rule 7: it also reaches dead letters. It is no decision about a child whose caller it cancels."""
+        named = [job for job in jobs if not self._follows_caller(job, jobs)]
+        if any(job.ending and not job.ending.winds_down for job in named):
+            raise Undecided("a job whose end is decided may be given up")
+        keys = {job.key for job in named if not job.is_given_up} | (set(letters) - self.cancelled_early)
+        for job in named:
+            self.cancel(job.key)
+        self.cancelled_early.update(letters)
+        self.cancelled_in_bulk = keys
+
+    def take_back(self) -> None:
+        """Runs the jobs of the last bulk cancel again, if they have undone nothing. None of them is still stopping."""
+        keys, self.cancelled_in_bulk = self.cancelled_in_bulk, set()
+        self.cancelled_early -= keys
+        jobs = [job for job in self.jobs.values() if job.key in keys and job.state == "cancelled" and not self._has_undone(job)]
+        for job in jobs:
+            job.is_given_up = False
+        self._run_again(jobs)
+        for job in jobs:
+            job.is_given_up = job.state == "cancelled"
+
+    def _has_undone(self, job: Job) -> bool:
+        children = [self.jobs[step.child] for step in job.steps.values() if step.child and step.state != "succeeded"]
+        has_begun = any(name.startswith(UNDO) and step.state != "again" for name, step in job.steps.items())
+        return has_begun or any(child.parent is job and self._has_undone(child) for child in children)
 
     def cancel_run(self, run: str, includes_cleanup: bool) -> None:
         self.cancelled_runs[run] = includes_cleanup or self.cancelled_runs.get(run, False)
 
-    def _is_run_cancelled(self, job: Job) -> bool:
-        return job.run in self.cancelled_runs and (self.cancelled_runs[job.run] or not job.is_cleanup)
+    def _is_run_cancelled(self, job: Job, is_cleanup: bool = False) -> bool:
+        return job.run in self.cancelled_runs and (self.cancelled_runs[job.run] or not (job.is_cleanup or is_cleanup))
 
     def switch_mode(self) -> None:
         if self.is_fair and self.schedule and (self.schedule.group or self.schedule.priority):
@@ -401,51 +547,67 @@ class Model:
         self.is_fair = not self.is_fair
 
     def drop(self, job: Job) -> None:
-        if job.state != "discarded" or job.is_dropped:
-            raise Refused("it is no failure")
-        job.is_dropped = True
+        """A discarded job is given up."""
+        if self.needs_undo(job):
+            self._close(job, "discarded", job.code, drops=True)
+        else:
+            job.is_dropped = True
 
     def _is_decided(self, job: Job) -> bool:
         return (job.state == "cancelled" and job.is_given_up) or job.is_dropped
 
     def skip(self, job: Job) -> None:
-        if not self.blocks_group(job):
-            raise Refused("it blocks no group")
+        """Its group goes on without the job."""
         job.skips = True
 
     def run_now(self, job: Job) -> None:
-        if job.awaited and job.awaited.kind == "sleep":
-            job.awaited.state = "succeeded"
+        for step in self._awaited_steps(job):
+            step.until = self.now if step.kind == "sleep" else step.until
         job.not_before = min(job.not_before, self.now)
 
-    def resolve(self, job: Job, has_succeeded: bool, step: str | None) -> None:
-        started = [name for name, one in job.steps.items() if one.state == "started"]
-        if job.state != "indeterminate" or (has_succeeded and started != ([step] if step else [])):
+    def wake(self, job: Job) -> None:
+        """The job meets the code of a deploy. Its waits stay open."""
+        job.is_parked = False
+
+    def open_questions(self, job: Job) -> list[str]:
+        """The steps that an operator can give a result."""
+        steps = {name: step for name, step in job.steps.items() if step.is_uncertain and not name.startswith(UNDO)}
+        in_doubt = [name for name, step in steps.items() if job.is_undoing or step.state != "failed"]
+        return list(dict.fromkeys(job.started + in_doubt + [UNDO + name for name in job.outstanding if job.is_undoing]))
+
+    def resolve(self, job: Job, decision: str, name: str | None) -> None:
+        if not name:
+            if decision == "succeeded" and (job.started or job.is_undoing):
+                raise Refused("that is not the open question")
+            # A job that is stuck ends without more undos.
+            job.failed_step, end = None, self._end if job.ending else self._close
+            return end(job, "succeeded" if decision == "succeeded" else "discarded", drops=decision == "discarded")
+        if decision == "skipped":
+            if name.startswith(UNDO) and name not in job.started:
+                raise Refused("an undo cannot be skipped")
+            self._skip_step(job.steps[name])
+        elif name not in self.open_questions(job):
             raise Refused("that is not the open question")
-        if not has_succeeded:
-            self._end(job, "discarded")
-            job.is_dropped = True
-        elif not step:
-            self._end(job, "succeeded")
         else:
-            job.steps[step].state = "succeeded"
-            self._restart(job)
-            if job.must_stop:
-                self._end(job, "cancelled")
+            step = job.steps.setdefault(name, Step("step", "succeeded"))
+            step.state, step.is_in_doubt = "succeeded", False
+        self._restart(job)
+        if job.must_stop:
+            self._close(job, "cancelled")
 
     # Retry: the one verb that runs a job again
 
     def retry(self, job: Job, version: int | None = None, repeat: Iterable[str] = ()) -> None:
         """The operator names one job. That overrides decisions about it. `repeat` names the steps that run again."""
-        if job.state != "cancelled" and any(job.steps[name].state == "cancelled" for name in repeat):
-            raise Refused("it must first finish undoing its steps")
+        if job.ending and not all(name.startswith(UNDO) for name in repeat):
+            raise Refused("only its undos can run")
         if not self._run_again([job], is_named=True, version=version, repeat=set(repeat)):
             raise Refused(self.judge([job], is_named=True, repeat=set(repeat))[job])
 
     def retry_run(self, run: str, repeat: Iterable[str] = ()) -> int:
         """`repeat` names jobs that run again even if they have succeeded. Returns how many jobs run again."""
         jobs, repeat = [job for job in self.jobs.values() if job.run == run], set(repeat)
-        if any(self._is_stopping_or_cleaning(job) for job in jobs):
+        if any(self._is_stopping_or_cleaning(job) for job in jobs) or self.overlaps(run):
             raise Refused("busy")
         was_cancelled = self.cancelled_runs.pop(run, None) is not None
         for job in jobs:
@@ -457,14 +619,13 @@ class Model:
 
     def retry_matched(self, job: Job) -> None:
         """A filter has matched the job."""
-        if not self._run_again([job]):
-            raise Refused(self.objection(job))
+        self._run_again([job])
 
     def _is_stopping_or_cleaning(self, job: Job) -> bool:
         if job.has_ended or self._waits_for_jobs(job):
             return False
         is_cleaning = job.is_cleanup and (job.has_begun or all(need.is_strict for need in job.needs))
-        return job.is_undoing or job.must_stop or is_cleaning
+        return bool(job.ending) or job.must_stop or is_cleaning
 
     def objection(self, job: Job) -> str | None:
         """Why a retry of a run or a filter leaves the job alone."""
@@ -472,8 +633,11 @@ class Model:
 
     def may_repeat_work(self, job: Job) -> bool:
         """Whether a retry of this job must be confirmed, because its work may be done, or was done in another way."""
+        if job.ending:
+            return False
         may_have_run = job.state == "indeterminate" or (job.type == "once" and job.was_interrupted)
-        return may_have_run or (job.is_child and not self._is_wanted(job, heeds_people=True)) or job in self._compensated(())
+        is_caught = job.is_child and not self._is_wanted(job, heeds_people=True)
+        return (job.code != "skipped" and (may_have_run or is_caught)) or job in self._compensated(())
 
     def judge(self, jobs: list[Job], is_named: bool = False, repeat: Iterable[str] = ()) -> dict[Job, str | None]:
         """Decides about these jobs, and about those that were cancelled because of them. A job without a reason runs again."""
@@ -484,6 +648,8 @@ class Model:
                 reason = "not-needed"
             if not reason and job.is_child and not is_named and not self._is_wanted(job, heeds_people=True):
                 reason = "caught"
+            if not reason and self.overlaps(job.run):
+                reason = "overlap"
             reasons[job] = None if job.key in repeat else reason
 
         def followers(job: Job) -> list[Job]:
@@ -502,45 +668,53 @@ class Model:
             reasons |= dict.fromkeys(stuck, "upstream")
         return reasons
 
-    def _own_objection(self, job: Job, is_named: bool = False, repeat: Iterable[str] = ()) -> str | None:
-        goes_on_undoing = job.is_undoing and job.state != "cancelled"
-        if job.state not in STOPPED:
-            return job.state
-        if self._is_run_cancelled(job) and not goes_on_undoing:
+    def _own_objection(self, job: Job, is_named: bool = False, repeat: Iterable[str] = (), leaves_run: bool = False) -> str | None:
+        if job.state not in STOPPED or job.code == "withdrawn":
+            return job.code or job.state
+        if self._is_run_cancelled(job) and not (job.ending or leaves_run):
             return "run-cancelled"
         if not is_named:
             # Rule 2: a decision stands.
             if self._is_decided(job):
                 return "decided"
-            if job.code == "handled":
-                return "handled"
             # Rule 1: it may have succeeded.
-            if job.state == "indeterminate":
+            if job.state == "indeterminate" and job.code != "skipped":
                 return "indeterminate"
             if job.state == "cancelled" and job.type == "once" and job.was_interrupted:
                 return "may-have-run"
+        if set(job.started) - set(repeat):
+            return "step-indeterminate"
+        # The handler has reacted to a failure with other steps, and has then failed with it. It would do that again.
+        step = job.steps.get(job.failed_step or "")
+        if job.state == "discarded" and step and job.failed_step not in repeat and self._is_followed(job, step):
+            return "handled"
+        reopened = self._steps_to_reopen(job, set(repeat))
         for name, step in job.steps.items():
-            if name not in repeat:
-                if step.state == "started":
-                    return "step-indeterminate"
-                if step.state == "cancelled" and step.is_caught and not goes_on_undoing:
-                    return "undone"
-                if step.is_caught or (step.state == "cancelled" and goes_on_undoing):
-                    continue
+            is_called_again = name in reopened or (step.state == "again" and not job.ending)
             child = self.jobs.get(step.child or "")
-            if step.state != "succeeded" and child and child.state in ("discarded", "cancelled") and self._own_objection(child):
+            if is_called_again and child and child.state in ("discarded", "cancelled") and self._child_objection(child):
                 return "child"
         return None
+
+    def _child_objection(self, child: Job) -> str | None:
+        return self._own_objection(child, leaves_run=child.is_child and not child.has_own_run)
+
+    @staticmethod
+    def _is_followed(job: Job, step: Step) -> bool:
+        """Rule 2: to go on after a failure is a decision. A step that was undone counts as not done."""
+        others = [other for name, other in job.steps.items() if not (name.startswith(UNDO) or job.is_undone(name))]
+        return step.ended_after is not None and any(other.began > step.ended_after for other in others)
 
     def _is_wanted(self, child: Job, heeds_people: bool) -> bool:
         """Whether a caller waits for the child, or has stopped with it and would call it again."""
         for caller, step in self._calls_of(child):
             if not caller.has_ended:
-                if step.state in ("waiting", "again"):
+                if not step.has_ended and not (step.group or step.state == "skipped"):
                     return True
-            elif not (caller.state == "succeeded" or step.is_caught or (heeds_people and self._is_decided(caller))) and (
-                not caller.is_child or self._is_wanted(caller, heeds_people)
-            ):
+                continue
+            is_left = step.state == "skipped" or (step.group and step not in self._steps_to_reopen(caller, set()).values())
+            is_over = caller.state == "succeeded" or self._is_followed(caller, step) or (heeds_people and self._is_decided(caller))
+            if not (is_left or is_over) and (not caller.is_child or self._is_wanted(caller, heeds_people)):
                 return True
         return False
 
@@ -555,21 +729,24 @@ class Model:
         return reach(causes, lambda job: failed([need.key for need in job.needs] + list(job.children)))
 
     def _run_again(self, jobs: list[Job], is_named: bool = False, version: int | None = None, repeat: Iterable[str] = ()) -> int:
+        corrected = jobs[0] if version is not None and version != jobs[0].version else None
+        if corrected and not self.judge(jobs, is_named, repeat)[corrected]:
+            self._withdraw_plan(corrected)
         chosen = [job for job, reason in self.judge(jobs, is_named, repeat).items() if not reason]
         for job in chosen:
             is_repeated, is_first = job.key in repeat, is_named and job is jobs[0]
-            self._reopen_steps(job, set(job.steps if is_repeated else repeat if is_first else ()))
-            # Rule 1: a corrected or repeated request gets a new idempotency key.
-            if is_repeated or (is_first and version not in (None, job.version)):
+            self._reopen_steps(job, set(job.steps if is_repeated else repeat if is_first else ()), job is corrected)
+            # Rule 1: a request gets a new idempotency key if it is repeated, or if it was refused and is corrected.
+            job.keeps_key = not is_repeated and (job.keeps_key or (job is corrected and not job.was_refused))
+            if is_repeated or (job is corrected and not job.keeps_key):
                 job.revisions[""] = job.revisions.get("", 0) + 1
-            if is_first and version is not None:
-                job.version = version
+            if job is corrected:
+                job.version = version or 0
             if job.code == "cycle":
                 job.place = self._next_place()
-            job.is_undoing &= job.state != "cancelled" and not is_repeated
-            job.is_given_up &= job.is_undoing
-            job.must_stop, job.can_be_replaced, job.expires_at, job.stopping = False, False, None, set()
-            job.reached = set()
+            job.is_given_up &= bool(job.ending)
+            job.must_stop, job.can_be_replaced, job.expires_at = False, False, None
+            self.cancelled_in_bulk.discard(job.key)
             self._restart(job)
         runs = {job.run for job in chosen if job.key in repeat}
         for job in self.jobs.values():
@@ -578,23 +755,73 @@ class Model:
                     need.is_met, need.since = need.is_met and self.jobs[need.key].has_ended, self.now
         return len(chosen)
 
-    def _reopen_steps(self, job: Job, repeat: set[str]) -> None:
-        for name, step in list(job.steps.items()):
-            stays = step.state in ("succeeded", "started") or step.is_caught
-            if name not in repeat and (stays or (step.state == "cancelled" and job.state != "cancelled")):
-                continue
-            if step.kind in ("call", "sleep") and step.state != "succeeded":
-                step.state, step.is_caught = "again" if step.kind == "call" else "waiting", False
-                continue
-            del job.steps[name]
-            if step.kind == "signal" and step.state == "succeeded":
-                del job.signals[name]
-            if step.kind in ("step", "call") and step.state != "started":
+    def _withdraw_plan(self, parent: Job) -> None:
+        """A correction takes back the jobs that the old payload has enqueued, unless they have started."""
+        planned = [job for job in self.jobs.values() if job.parent is parent and not (job.is_child or job.has_ever_begun)]
+        for job in [job for job in planned if job.state != "succeeded" and not self._is_decided(job)]:
+            is_held = any(need.kind == "plan" for need in job.needs)
+            if not (is_held or job.has_ended) and (job.is_cleanup or job.options.debounce):
+                raise Undecided("a released clean-up job or debounced job can have work to do for other jobs")
+            job.needs = [need for need in job.needs if need.kind != "plan"]
+            for later in [one for one in self._dependents(job) if not one.has_ever_begun]:
+                later.needs = [need for need in later.needs if not (need.is_from_before and need.key == job.key)]
+            self._end(job, "cancelled", "withdrawn")
+
+    def _may_return(self, job: Job) -> bool:
+        """Whether the corrected attempt of its parent can still enqueue a withdrawn job again."""
+        parent = job.parent
+        return job.code == "withdrawn" and parent is not None and not (parent.has_ended or parent.is_parked or parent.ending)
+
+    def _steps_to_reopen(self, job: Job, repeat: set[str]) -> dict[str, Step]:
+        def is_reopened(name: str, step: Step) -> bool:
+            if job.ending:
+                return name.startswith(UNDO) and step.state in ("failed", "retrying", "withdrawn")
+            if job.code == "skipped":
+                return False
+            if step.kind == "all" or step.state in ("failed", "timed-out"):
+                return name.startswith(UNDO) or not self._is_followed(job, step)
+            if step.state == "withdrawn":
+                return not step.group
+            return step.state in ("running", "retrying") or job.is_undone(name) or name.startswith(UNDO)
+
+        names = {name for name, step in job.steps.items() if name in repeat or is_reopened(name, step)}
+        # A group runs again as a whole.
+        groups = names | {job.steps[name].group for name in names if job.steps[name].state != "withdrawn"}
+        return {name: step for name, step in job.steps.items() if name in groups or (step.state == "withdrawn" and step.group in groups)}
+
+    def _reopen_steps(self, job: Job, repeat: set[str], is_corrected: bool) -> None:
+        reopened = self._steps_to_reopen(job, repeat)
+        taken_back = [name for name in reopened if job.is_undone(name)]
+        for name, step in reopened.items():
+            # Rule 1: a request whose outcome is unknown keeps its idempotency key.
+            if step.state == "succeeded" or step.kind != "step":
+                is_revised = step.state == "succeeded"
+            elif step.state == "failed" and step.was_refused:
+                is_revised = name in repeat or (is_corrected and not step.keeps_key)
+            else:
+                is_revised = name in repeat and not step.is_uncertain
+            if is_revised:
                 job.revisions[name] = job.revisions.get(name, 0) + 1
+                step.child, step.began = None, step.began * (name not in taken_back)
+            step.keeps_key = not is_revised and (step.keeps_key or (is_corrected and (step.failures > 0 or step.is_uncertain)))
+            if name in repeat:
+                step.until = None
+                job.signals = {key: at for key, at in job.signals.items() if (key, step.state) != (name, "succeeded")}
+            step.is_in_doubt = step.state != "started" and step.is_uncertain
+            step.state, step.ended_after, step.group, step.failures = "again", None, None, 0
+            step.is_stopping = step.is_skipped = False
+        for step in job.steps.values():
+            step.keeps_key |= is_corrected and step.state not in ("succeeded", "again") and (step.failures > 0 or step.is_uncertain)
+        job.steps = {name: step for name, step in job.steps.items() if not (step.branch and name in reopened)}
+        job.awaited = [step for step in job.awaited if step.state != "again"]
 
     def _restart(self, job: Job) -> None:
         job.state, job.code, job.attempt, job.aged_from, job.deadline_at = "waiting", None, 0, None, None
-        job.has_begun = job.was_interrupted = job.is_dropped = False
+        job.was_interrupted = job.is_dropped = False
+        if job.ending:
+            job.ending.replay = "none"
+        else:
+            job.has_begun, job.failed_step = False, None
         if job.has_ever_begun:
             job.not_before = self.now
 
@@ -607,8 +834,19 @@ class Model:
         calls = [(job, step) for job in self.jobs.values() for step in job.steps.values() if step.child == child.key]
         return [(job, step) for job, step in calls if not states or step.state in states]
 
+    def _needers(self, child: Job) -> list[Job]:
+        """The jobs that need a child's result, the oldest first."""
+        callers = [caller for caller, _ in self._calls_of(child, "waiting", "again") if not caller.has_ended]
+        needs = {job: [(need.key, need.kind) for need in self._open_needs(job)] for job in self._dependents(child)}
+        return [job for job in self.jobs.values() if job in callers or (child.key, "success") in needs.get(job, [])]
+
+    def _is_abandoned(self, child: Job) -> bool:
+        """An indeterminate caller still waits, because an operator may let it go on."""
+        is_awaited = any(caller.state == "indeterminate" for caller, _ in self._calls_of(child, "waiting", "again"))
+        return child.is_child and child.state not in FINAL and not (is_awaited or self._needers(child))
+
     def _open_needs(self, job: Job) -> list[Need]:
-        if job.has_ended or job.has_begun:
+        if job.has_ended or job.has_begun or job.ending:
             return []
         return [need for need in job.needs if (not need.is_met if need.is_strict else self._is_busy(need))]
 
@@ -620,14 +858,21 @@ class Model:
         job = self.jobs.get(need.key)
         if not job:
             return self.now < need.since + WEEK and not (need.is_strict and need.key in self.cancelled_early)
-        if not job.has_ended and not self.needs_operator(job):
+        if (not job.has_ended and not self.needs_operator(job)) or self._may_return(job):
             return True
         return any(self._is_busy(one) for one in job.needs + [Need(child, "success", self.now) for child in job.children])
 
-    def _awaited_step(self, job: Job) -> Step | None:
-        """The wait of a job, unless it is over."""
-        name = next((name for name, step in job.steps.items() if step is job.awaited and step.state == "waiting"), None)
-        return job.awaited if name and job.state == "waiting" and not self._end_of(job, name) else None
+    def _awaited_steps(self, job: Job) -> list[Step]:
+        """The waits of a job, unless one of them is over."""
+        names = [name for name, step in job.steps.items() if step in job.awaited and job.is_parked]
+        is_due = any(job.steps[name].state != "waiting" or self._end_of(job, name) for name in names)
+        return [] if is_due else [job.steps[name] for name in names]
+
+    def _waits_for(self, job: Job) -> list[Step]:
+        """Its waits, and the calls whose children must stop before it goes on."""
+        waits = self._awaited_steps(job)
+        is_held = waits or (job.ending and job.ending.replay != "due")
+        return [step for step in job.steps.values() if (step in waits and not step.branch) or (step.is_stopping and is_held)]
 
     def _is_blocked(self, job: Job, path: tuple[Job, ...] = ()) -> bool:
         upstream = [self.jobs[need.key] for need in job.needs if need.is_strict and not need.is_met and need.key in self.jobs]
@@ -636,10 +881,10 @@ class Model:
     def needs_operator(self, job: Job, path: tuple[Job, ...] = ()) -> bool:
         if job.state != "waiting" or job in path:
             return job.state == "indeterminate"
-        if not job.has_begun and any(need.is_strict and not need.is_met for need in job.needs):
+        if not (job.has_begun or job.ending) and any(need.is_strict and not need.is_met for need in job.needs):
             return self._is_blocked(job, path)
-        if step := self._awaited_step(job):
-            return bool(step.child) and self.needs_operator(self.jobs[step.child or ""], (*path, job))
+        if steps := self._waits_for(job):
+            return all(step.child and self.needs_operator(self.jobs[step.child], (*path, job)) for step in steps)
         head = self._head(job)
         return head is not job and (head.has_ended or self.needs_operator(head, (*path, job)))
 
@@ -667,8 +912,8 @@ class Model:
         """What a list of jobs says that it waits for."""
         if self._waits_for_jobs(job):
             return "blocked" if self._is_blocked(job) else "waiting"
-        step = self._awaited_step(job)
-        return {"sleep": "sleeping", "signal": "awaiting-signal", "call": "awaiting-call"}[step.kind] if step else None
+        kinds = {step.kind for step in self._awaited_steps(job)}
+        return "awaiting-signal" if "signal" in kinds else "awaiting-call" if kinds - {"sleep"} else "sleeping" if kinds else None
 
     def run_state(self, run: str) -> str:
         """Rule 5: a run has one state. Rule 2: a failure that a caller has caught is none."""
@@ -678,23 +923,27 @@ class Model:
         if run in self.cancelled_runs and all(job.has_ended for job in jobs):
             return "cancelled"
         caught = [job for job in jobs if job.is_child and job.state != "indeterminate" and not self._is_wanted(job, False)]
-        states = {job.state for job in jobs if (job not in caught and job.code != "not-needed") or not job.has_ended}
+        states = {job.state for job in jobs if (job not in caught and job.code not in NOT_NEEDED) or not job.has_ended}
+        letters = [key for key, letter in self.letters.items() if letter.run == run]
+        states |= {"cancelled" if key in self.cancelled_early or run in self.cancelled_runs else "discarded" for key in letters}
         return "failed" if states - {"succeeded", "cancelled"} else "cancelled" if "cancelled" in states else "succeeded"
 
     def cycle_heads(self) -> list[Job]:
         """Rule 8: the fleet must discard one of these jobs. Each is the head of its group, and waits for a job behind it."""
 
         def awaited(job: Job) -> list[Job]:
-            step = self._awaited_step(job)
-            keys = [need.key for need in self._open_needs(job)] + ([step.child] if step and step.child else [])
+            keys = [need.key for need in self._open_needs(job)] + [step.child or "" for step in self._awaited_steps(job)]
             behind = [self._head(job)] if not job.has_ended and self._head(job) is not job else []
             return [self.jobs[key] for key in keys if key in self.jobs] + behind
 
         heads = [job for job in self.jobs.values() if job.options.group and job.state == "waiting" and self._head(job) is job]
-        return [job for job in heads if job in reach(awaited(job), awaited)]
+        heads = [job for job in heads if job in reach(awaited(job), awaited)]
+        if any(len(self._awaited_steps(job)) > 1 or job.ending for job in reach(heads, awaited)):
+            raise Undecided("another branch or an undo may end the cycle")
+        return heads
 
     def break_cycle(self, job: Job) -> None:
-        self._end(job, "discarded", "cycle")
+        self._close(job, "discarded", "cycle")
 
     # Time and consequences
 
@@ -704,87 +953,139 @@ class Model:
         for job in self.jobs.values():
             times += [need.since + WEEK for need in job.needs if need.key not in self.jobs]
             if not job.has_ended:
-                times += [
-                    job.not_before,
-                    job.expires_at,
-                    job.deadline_at,
-                    self._quiet_until(job),
-                    job.awaited.until if job.awaited else None,
-                ]
+                times += [job.not_before, job.expires_at, job.deadline_at, self._quiet_until(job)]
+                times += [step.until for step in self._awaited_steps(job)]
         return min((time - self.now for time in times if time and time > self.now), default=None)
 
     def settle(self) -> list[Job]:
         """Draws all consequences, and returns the jobs that start."""
-        rules = [self._keep_times, self._cancel_with_run, self._end_calls, self._stop_children, self._follow_upstream]
+        rules = [self._keep_times, self._hand_over, self._cancel_with_run, self._withdraw_waits, self._stop_children]
+        rules += [self._end_waits, self._go_on_ending, self._follow_upstream, self._release_child]
         rules += [self._follow_successor, self._replace, self._skip_unneeded]
         while any(rule(job) for rule in rules for job in list(self.jobs.values())):
             pass
         starting = [job for job in self.jobs.values() if self._can_start(job)]
         for job in starting:
-            job.state, job.attempt, job.awaited, job.expires_at = "running", job.attempt + 1, None, None
+            job.state, job.attempt, job.is_parked, job.expires_at = "running", job.attempt + 1, False, None
+            job.unreached = set(job.outstanding if job.ending else [name for name in job.steps if self._is_guarded(job, name)])
             job.has_begun, job.has_ever_begun, job.can_be_replaced = True, True, False
             # Rule 3: age and deadline start at the first claim.
             job.aged_from = self.now if job.aged_from is None else job.aged_from
-            job.deadline_at = job.deadline_at or (job.options.deadline and self.now + job.options.deadline)
+            if job.options.deadline and not (job.deadline_at or job.ending):
+                job.deadline_at = self.now + job.options.deadline
+        self._events += 1
         return starting
 
     def _can_start(self, job: Job) -> bool:
         if job.state != "waiting" or self.paused & {"all", job.type} or self.now < max(job.not_before, self._quiet_until(job)):
             return False
-        return (
-            not (self._waits_for_jobs(job) or self._awaited_step(job) or job.stopping or job.replaced_by)
-            and self._head(job) is job
-        )
+        if job.ending and job.ending.replay != "due":
+            return False
+        return not (self._waits_for_jobs(job) or self._awaited_steps(job) or job.replaced_by) and self._head(job) is job
 
     # Each of these applies one rule to a job, and returns whether that has changed something.
 
     def _keep_times(self, job: Job) -> bool:
         for code, time in ("expired", job.expires_at), ("deadline", job.deadline_at):
             if job.state == "waiting" and time and time <= self.now:
-                self._end(job, "discarded", code)
+                self._close(job, "discarded", code)
                 job.skips |= job.replaced_by is not None
                 job.replaced_by = None
                 return True
         return False
 
+    def _hand_over(self, job: Job) -> bool:
+        """Rule 2: the cancellation of a run does not reach a child that a job outside of it needs."""
+        if not job.is_child or job.has_ended or job.must_stop or job.ending:
+            return False
+        heir = next((one for one in self._needers(job) if self._can_inherit(one, job)), None)
+        return bool(heir and self._move(job, heir))
+
     def _cancel_with_run(self, job: Job) -> bool:
-        if job.has_ended or job.must_stop or job.is_undoing or not self._is_run_cancelled(job):
+        if job.has_ended or job.must_stop or job.ending or not self._is_run_cancelled(job):
             return False
         self.cancel(job.key, is_decision=False)
         return True
 
-    def _end_calls(self, job: Job) -> bool:
+    def _withdraw_waits(self, job: Job) -> bool:
         for name, step in job.steps.items():
-            if step.child and step.state == "waiting" and (end := self._end_of(job, name)):
-                step.state = "again" if not job.has_ended and self._is_orphan(self.jobs[step.child]) else end
+            if job.ending and job.state == "waiting" and step.is_open and not name.startswith(UNDO):
+                self._withdraw(step)
                 return True
         return False
 
     def _stop_children(self, job: Job) -> bool:
-        """Rule 4: the caller's cancellation and deadline reach a child, unless another job needs it too."""
-        for child in [self.jobs[key] for key in job.stopping if job.has_ended or job.is_undoing]:
-            is_needed = any(not caller.has_ended for caller, _ in self._calls_of(child, "waiting", "again")) or any(
-                (need.key, need.kind) == (child.key, "success") for one in self.jobs.values() for need in self._open_needs(one)
-            )
-            must_stop = child.is_child and not child.has_ended and (child.key in job.reached or not is_needed)
-            job.reached = job.reached | {child.key} if must_stop and not job.has_ended else job.reached - {child.key}
-            if must_stop and not (child.must_stop or child.is_undoing):
+        """Rule 4: a child that its caller no longer waits for is cancelled, unless another job needs it too."""
+        for step in [step for step in job.steps.values() if step.is_stopping]:
+            child = self.jobs[step.child or ""]
+            can_stop = child.code == "skipped" or not (child.has_ended or child.must_stop or child.ending)
+            if can_stop and self._is_abandoned(child):
                 self.cancel(child.key, is_decision=False)
-            elif not must_stop or job.has_ended:
-                job.stopping.remove(child.key)
-            else:
+                return True
+            if job.state not in FINAL and child.state not in FINAL and (step.has_asked or self._is_abandoned(child)):
+                step.has_asked = True
                 continue
+            step.is_stopping = False
+            # If the child has succeeded after all, its undo applies.
+            if step.state == "withdrawn" and child.state == "succeeded":
+                step.group = None
+                self._finish(job, step, "succeeded")
             return True
         return False
 
+    def _release_child(self, job: Job) -> bool:
+        """A child that was spared for a dependent stops with the last one."""
+        if job.key not in self._released:
+            return False
+        self._released.remove(job.key)
+        if self._is_abandoned(job) and not (job.has_ended or job.ending):
+            self.cancel(job.key, is_decision=False)
+        return True
+
+    def _end_waits(self, job: Job) -> bool:
+        for name, step in job.steps.items():
+            is_noticed = step.child or step.branch or (step.kind == "signal" and job.is_parked and step in job.awaited)
+            if step.state == "waiting" and is_noticed and (end := self._end_of(job, name)):
+                if step.branch:
+                    step.state = "succeeded"
+                elif step.child and not job.has_ended and self._is_orphan(self.jobs[step.child]):
+                    step.state = "again"
+                else:
+                    self._finish(job, step, end)
+                return True
+        return False
+
+    def _go_on_ending(self, job: Job) -> bool:
+        ending, steps = job.ending, job.steps.values()
+        if not ending or job.state != "waiting" or ending.replay == "due" or any(step.is_stopping for step in steps):
+            return False
+        for step, child in self._calls_to_give_up(job) if ending.winds_down else []:
+            # That is no decision about the child, so a retry of its caller can run it again.
+            self._close(child, "cancelled")
+            step.is_stopping = True
+            return True
+        if any(step.state == "waiting" for step in steps):
+            return False
+        outstanding = job.outstanding if ending.winds_down else []
+        has_failed = any(job.steps[UNDO + name].state == "failed" for name in outstanding if UNDO + name in job.steps)
+        if outstanding and ending.replay == "none" and not (has_failed or job.started):
+            ending.replay, job.attempt, job.aged_from, job.is_parked = "due", 0, None, False
+        elif outstanding or job.started or (ending.winds_down and any(step.undo and step.is_uncertain for step in steps)):
+            self._end(job, "indeterminate")
+        else:
+            self._end(job, ending.state, ending.code, ending.drops)
+        return True
+
     def _follow_upstream(self, job: Job) -> bool:
-        for need in [need for need in job.needs if need.is_strict and not need.is_met and not job.has_ended]:
+        for need in [need for need in job.needs if need.is_strict and not need.is_met and not (job.has_ended or job.ending)]:
             upstream = self.jobs.get(need.key)
             if upstream and upstream.state == "succeeded":
                 need.is_met = True
                 job.needs = [one for one in job.needs if one is not need or one.kind != "plan"]
+            elif upstream and self._may_return(upstream):
+                continue
             elif (upstream.state == "cancelled" or upstream.is_dropped) if upstream else self.now >= need.since + WEEK:
-                self._end(job, "cancelled", "not-needed" if upstream and upstream.code == "not-needed" else None)
+                self._close(job, "cancelled", "not-needed" if upstream and upstream.code in NOT_NEEDED else None)
             else:
                 continue
             return True
@@ -792,11 +1093,11 @@ class Model:
 
     def _skip_unneeded(self, job: Job) -> bool:
         causes = [self.jobs.get(need.key) for need in job.needs if need.kind == "on_failure"]
-        if job.has_ended or job.has_begun or not causes or self._waits_for_jobs(job):
+        if job.has_ended or job.has_begun or job.ending or not causes or self._waits_for_jobs(job):
             return False
-        if not all(one and (one.state == "succeeded" or one.code == "not-needed") for one in causes):
+        if not all(one and (one.state == "succeeded" or one.code in NOT_NEEDED) for one in causes):
             return False
-        self._end(job, "cancelled", "not-needed")
+        self._close(job, "cancelled", "not-needed")
         return True
 
     def _replace(self, job: Job) -> bool:

@@ -5,16 +5,21 @@ Each attempt connects to the test, and they exchange lines of JSON:
     handler   {"job": KEY, "attempt": "1", "version": "0", "key": IDEMPOTENCY KEY}
     test      an order, such as {"verb": "step", "name": "charge", "once": true}
     handler   {"body": IDEMPOTENCY KEY}, if the body of a step runs. That is the effect. The test says how the body ends
-    handler   {"result": "ok"}, or the code of the error. A wait that is not over ends the attempt, and closes the connection
+    handler   {"result": "ok"}, or the code of the error. A branch that parks ends the attempt, and closes the connection
+
+An undo runs after its handler has ended, so it has a connection of its own. It begins with {"job": KEY, "undo": NAME, "body": KEY}.
 """
 
 import asyncio
+import contextlib
 import json
 import os
+from collections.abc import AsyncIterator
 from datetime import timedelta
+from functools import partial
 from typing import Any
 
-from gaia_fleet import Failure, Fleet, Job, Snooze, Stopped, Suspended
+from gaia_fleet import Failure, Fleet, Job, Snooze, Stopped, Suspended, Undo
 
 fleet = Fleet()
 SUBSYSTEM = os.environ.get("PUPPET_SUBSYSTEM", "puppet")
@@ -26,6 +31,8 @@ class OwnError(Exception):
 
 
 def end(order: Order) -> None:
+    if order["verb"] == "snooze":
+        raise Snooze(timedelta(milliseconds=order["ms"]))
     if order["verb"] == "fail":
         message = order.get("name", "as ordered")
         raise OwnError(message) if order["kind"] == "own" else Failure(message, kind=order["kind"], code="puppet")
@@ -53,33 +60,42 @@ class Puppet:
     async def perform(self, version: int) -> None:
         job, error = self.job, BaseException()
         order = await self.ask(job=job.key, attempt=str(job.attempt), version=str(version), key=job.idempotency_key)
-        while order["verb"] not in ("return", "fail"):
+        while order["verb"] not in ("return", "fail", "snooze"):
             if order["verb"] == "raise":
                 raise error
-            if order["verb"] == "snooze":
-                raise Snooze(timedelta(milliseconds=order["ms"]))
-            result = "ok"
             try:
-                await self.obey(order)
-            except (Suspended, Stopped, asyncio.CancelledError):
+                result = await self.obey(order)
+            except Suspended:
+                if order.get("then"):
+                    await self.obey({"verb": "step", "name": order["then"]})
+                raise
+            except (Stopped, asyncio.CancelledError):
                 raise
             except BaseException as raised:
                 error, result = raised, getattr(raised, "code", type(raised).__name__)
             order = await self.ask(is_stubborn=order["verb"] == "block", result=result)
         end(order)
 
-    async def obey(self, order: Order) -> None:
+    async def obey(self, order: Order) -> str:
+        """Returns `ok`. For `first`, it returns the name of the winner."""
         job, name, child = self.job, order.get("name", ""), order.get("job", {})
         time = timedelta(milliseconds=order["ms"]) if "ms" in order else None
+        formerly, is_inserted = order.get("formerly"), order.get("inserted", False)
 
         async def body() -> None:
-            end(await self.ask(body=job.step_key(name)))
+            end(await self.ask(body=job.step_key(name, formerly=formerly)))
+
+        async def branch(wait: Order) -> str:
+            await self.obey(wait)
+            return str(wait["name"])
 
         match order["verb"]:
             case "step" if order.get("beside"):
                 await self.step_beside_failure(name)
             case "step":
-                await (job.step_at_most_once if order["once"] else job.step)(name, body)
+                step = job.step_at_most_once if order.get("once") else job.step
+                policy: Any = {"attempts": order["attempts"], "backoff": "fixed 100ms"} if "attempts" in order else {}
+                await step(name, body, undo=self.undo(order), formerly=formerly, inserted=is_inserted, **policy)
             case "sleep":
                 await job.sleep(name, time or timedelta())
             case "signal":
@@ -87,10 +103,27 @@ class Puppet:
             case "race":
                 await asyncio.wait_for(job.signal(name), 600)
             case "call":
-                await job.call(name, fleet.type(child["type"]), child["payload"], key=child.get("key"), **options_of(child))
+                type, undo = fleet.type(child["type"]), self.undo(order)
+                await job.call(name, type, child["payload"], key=child.get("key"), undo=undo, **options_of(child))
             case "enqueue":
                 new = fleet.type(child["type"]).new(child["payload"], key=child["key"], **options_of(child))
                 await job.enqueue([new], after=child.get("after", []), before=order.get("before"))
+            case "all":
+                await job.all(name, *(partial(branch, wait) for wait in order["branches"]))
+            case "first":
+                return str(await job.first(name, *(partial(branch, wait) for wait in order["branches"])))
+            case "removed":
+                await job.removed(name)
+        return "ok"
+
+    def undo(self, order: Order) -> Any:
+        async def body(_: object) -> None:
+            async with connect(self.job) as puppet:
+                end(await puppet.ask(job=self.job.key, undo=order["undo_name"], body=self.job.step_key(order["undo_name"])))
+
+        if order.get("undo") == "call":
+            return Undo.call(fleet.type(f"{SUBSYSTEM}.work.v1"), lambda _: {"name": "undo", "version": 0})
+        return Undo(body, at_most_once=order["undo"] == "once") if "undo" in order else None
 
     async def step_beside_failure(self, name: str) -> None:
         """Cancels the task of an at-most-once step while its body runs, as a task group does when a step beside it has failed."""
@@ -111,13 +144,19 @@ class Puppet:
             task.result()
 
 
-async def handle(parameters: dict[str, Any], job: Job) -> None:
+@contextlib.asynccontextmanager
+async def connect(job: Job) -> AsyncIterator[Puppet]:
     reader, writer = await asyncio.open_connection("127.0.0.1", os.environ["PUPPET_PORT"])
     try:
-        await Puppet(job, reader, writer).perform(parameters["version"])
+        yield Puppet(job, reader, writer)
     finally:
         writer.close()
 
 
-for kind in "work", "brief", "once":
-    fleet.job(f"{SUBSYSTEM}.{kind}.v1", repeatable=kind != "once")(handle)
+async def handle(parameters: dict[str, Any], job: Job) -> None:
+    async with connect(job) as puppet:
+        await puppet.perform(parameters["version"])
+
+
+for kind in "work", "brief", "saga", "once":
+    fleet.job(f"{SUBSYSTEM}.{kind}.v1", repeatable=kind != "once", undo_on_failure=kind == "saga")(handle)

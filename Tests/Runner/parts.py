@@ -44,8 +44,9 @@ class Part:
 
 
 def all_parts(is_long: bool) -> dict[str, Part]:
-    # The short run checks the same histories each time. The long run checks new ones.
-    histories = [variable("GAIA_TEST_HISTORIES", "600")] if is_long else ["18", "--seed", "1"]
+    # The short run checks the same histories each time. The long run adds new ones.
+    histories = variable("GAIA_TEST_HISTORIES", "600") if is_long else "0"
+    planting = ["Tests/Model/test", "plant", "--bugs", variable("GAIA_TEST_BUGS", "100"), "--only", variable("GAIA_TEST_BUG", "")]
     guides = [TUTORIAL, HELLO] if is_long else [HELLO]
     fuzzing = {"GAIA_TEST_LONG": "1", "GAIA_FUZZ_SECONDS": variable("GAIA_FUZZ_SECONDS", "60")}
     engine, subsystems, features = ["Drivers", "Engine"], ["Subsystems"], ["Web", "Host", "Features"]
@@ -56,7 +57,7 @@ def all_parts(is_long: bool) -> dict[str, Part]:
         # It reads the plan of the last build, so it runs before the parts that build other packages.
         Part("api", [Command(step("document-api"))]),
         Part("python", [Command(["clients/python/test"])]),
-        Part("model", [Command(["Tests/Model/test", "--histories", *histories])]),
+        Part("model", [Command(["Tests/Model/test", "--histories", histories])]),
         Part("upgrade", [Command(["Tests/Upgrade/test"])]),
         Part("docs", [*(Command(step("build-dependent", package)) for package in guides), Command(["docs/tools/test"])]),
         Part("browser", [swift_tests(5, "--filter", BROWSER_TESTS)]),
@@ -72,6 +73,7 @@ def all_parts(is_long: bool) -> dict[str, Part]:
         Part("fuzzing", [swift_tests(2, "--filter", "Fuzz", **fuzzing)], is_long=True),
         # It runs each benchmark with a very small load.
         Part("benchmarks", dependent_tests("Benchmarks", name="gaia-bench"), is_long=True),
+        Part("bugs", [Command(planting)], is_long=True, shows_log=True),
     ]
     return {part.name: part for part in parts}
 

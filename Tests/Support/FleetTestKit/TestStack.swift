@@ -89,6 +89,8 @@ package struct TestStack: Sendable {
                 _ = try await FleetStore(pool: $0).migrate(Features.standard.schemas)
                 try await $0.script(LedgerAssertions.sql)
                 try await $0.installFixtures()
+                // Tests/Model/plant.py replaces a function by one with a bug, to see whether a test notices that.
+                if let bug = ProcessInfo.processInfo.environment["GAIA_TEST_PLANTED_SQL"] { try await $0.script(bug) }
             }
             // A copy of the files costs half as much as a copy through the log. But on a disk it waits until each file is written.
             let inMemory = PostgresStatement(

@@ -8,8 +8,9 @@ enum PuppetWorker {
     static func main() async {
         await FleetService.run("puppet") { settings, logger in
             let subsystem = ProcessInfo.processInfo.environment["PUPPET_SUBSYSTEM"] ?? "puppet"
-            let definitions = try ["work", "brief", "once"].map { name in
-                JobDefinition(Script.self, isRepeatable: name != "once") { (script, context) -> Void in
+            let definitions = try ["work", "brief", "saga", "once"].map { name in
+                JobDefinition(Script.self, isRepeatable: name != "once", undoesOnFailure: name == "saga") {
+                    (script, context) -> Void in
                     try await Puppet(context).perform(script)
                 }.renamed(try JobType(validating: "\(subsystem).\(name).v1"))
             }
@@ -26,10 +27,11 @@ private struct Script: JobParameters {
 
 private struct Order: Decodable {
     var verb: String
-    var name, kind, before: String?
-    var once, beside: Bool?
-    var ms: Int?
+    var name, kind, before, then, formerly, undo: String?
+    var once, beside, inserted: Bool?
+    var ms, attempts: Int?
     var job: Child?
+    var branches: [Order]?
 }
 
 /// A job document.
@@ -108,8 +110,10 @@ private final class Puppet: Sendable {
         return order
     }
 
+    private func hangUp() { shutdown(socket.fileDescriptor, Int32(SHUT_RDWR)) }
+
     func perform(_ script: Script) async throws {
-        defer { shutdown(socket.fileDescriptor, Int32(SHUT_RDWR)) }
+        defer { hangUp() }
         var lastError: any Error = OwnError()
         var order = try await ask([
             "job": context.key, "attempt": "\(context.attempt)", "version": "\(script.version)",
@@ -118,12 +122,16 @@ private final class Puppet: Sendable {
         while true {
             switch order.verb {
             case "raise": throw lastError
-            case "snooze": throw JobSnooze(for: .milliseconds(order.ms ?? 0))
-            case "return", "fail": return try end(order)
+            case "return", "fail", "snooze": return try end(order)
             case "block": order = try await ask(["result": "ok"], isStubborn: true)
             default:
-                var result = "ok"
-                do { try await obey(order) } catch  where !(error is JobSuspension) {
+                var result: String
+                do {
+                    result = try await obey(order)
+                } catch let suspension as JobSuspension {
+                    if let name = order.then { _ = try await obey(Order(verb: "step", name: name)) }
+                    throw suspension
+                } catch {
                     (lastError, result) = (error, JobFailure(error).code)
                 }
                 order = try await ask(["result": result])
@@ -132,24 +140,40 @@ private final class Puppet: Sendable {
     }
 
     private func end(_ order: Order) throws {
+        if order.verb == "snooze" { throw JobSnooze(for: .milliseconds(order.ms ?? 0)) }
         guard order.verb == "fail" else { return }
         let message = order.name ?? "as ordered"
         if order.kind == "own" { throw OwnError(message: message) }
         throw JobFailure(order.kind == "permanent" ? .permanent : .transient, code: "puppet", message: message)
     }
 
-    private func obey(_ order: Order) async throws {
-        let name = order.name ?? ""
+    /// Returns `ok`. For `first`, it returns the name of the winner.
+    private func obey(_ order: Order) async throws -> String {
+        let (name, branches) = (order.name ?? "", order.branches ?? [])
         switch (order.verb, order.job) {
         case ("step", _) where order.beside == true: try await stepBesideFailure(name)
         case ("step", _):
-            try await context.step(name, isRepeatable: order.once != true) { (step: JobStep) -> Void in
+            let retry = order.attempts.map { RetryPolicy(backoff: .fixed(.milliseconds(100)), attemptsMax: $0) }
+            let undo: Undo<Void>? = try Self.undo(order.undo, in: context)
+            try await context.step(
+                name, isRepeatable: order.once != true, retry: retry, formerly: order.formerly,
+                isInserted: order.inserted == true, undo: undo
+            ) { (step: JobStep) -> Void in
                 try end(await ask(["body": step.idempotencyKey]))
             }
+        case ("all", _):
+            let _: [String] = try await context.all(name, branches) { (wait: Order) -> String in
+                try await self.branch(wait)
+            }
+        case ("first", _):
+            return try await context.first(
+                name, { try await self.branch(branches[0]) }, { try await self.branch(branches[1]) })
+        case ("removed", _): try await context.removed(name)
         case ("sleep", _): try await context.sleep(name, for: .milliseconds(order.ms ?? 0))
         case ("signal", _): try await context.signal(name, within: order.ms.map { .milliseconds($0) })
         case ("call", let child?):
-            try await context.call(name, child.payload) { job in
+            let undo: Undo<RawJSON>? = try Self.undo(order.undo, in: context)
+            try await context.call(name, child.payload, undo: undo) { job in
                 do { try child.configure(&job) } catch { fatalError("\(error)") }
             }
         case ("enqueue", let child?):
@@ -160,6 +184,26 @@ private final class Puppet: Sendable {
             }
             try await context.enqueue([job], after: after, before: order.before)
         default: fatalError("unknown order \(order)")
+        }
+        return "ok"
+    }
+
+    private func branch(_ wait: Order) async throws -> String {
+        _ = try await obey(wait)
+        return wait.name ?? ""
+    }
+
+    /// An undo runs after its handler has ended, so it has a connection of its own.
+    private static func undo<Value>(_ form: String?, in context: JobContext) throws -> Undo<Value>? {
+        guard let form else { return nil }
+        if form == "call" {
+            let type = try JobType(validating: "\(context.type.subsystem).work.v1")
+            return Undo<Value>.call(type, { (_: Value) -> JSONLiteral in ["name": "undo", "version": 0] })
+        }
+        return Undo<Value>.step(isRepeatable: form != "once") { (_: Value, step: JobStep) in
+            let puppet = try Puppet(context)
+            defer { puppet.hangUp() }
+            try puppet.end(await puppet.ask(["job": context.key, "undo": step.name, "body": step.idempotencyKey]))
         }
     }
 
