@@ -87,7 +87,9 @@ def all_bugs(functions: list[Function]) -> list[Bug]:
         for start, end, join in conditions(body) if f"function gaia.{function.name}(" in source else []:
             text = " ".join(re.sub(r"--[^\n]*", "", body[start:end]).split())
             # A `when` with a single value belongs to `case x`, and one with an error's name to `exception`.
-            is_value = body[:start].rstrip().endswith("when") and re.fullmatch(r"'[^']*'|\d+|others|\w+_(violation|available)", text)
+            is_value = body[:start].rstrip().endswith("when") and re.fullmatch(
+                r"'[^']*'|\d+|others|\w+_(violation|available)", text
+            )
             if is_value or ROW_KEY.fullmatch(text):
                 continue
             changes = {"negate": f"(({body[start:end]}) is not true)"}

@@ -18,10 +18,10 @@ from queue import Empty, SimpleQueue
 from rig import private_servers
 
 import reach
+from comparing import PATIENCE
 from histories import FEATURES, KINDS, Case, shrink, without
 from lane import Lane
 from steering import choose_short_run, new_cases, rehearse, short_run
-from comparing import PATIENCE
 from trial import Trial
 
 NOT_MODELLED = {
@@ -51,7 +51,9 @@ FAULT_IN_SQL = re.compile(r"PostgreSQL: .*\[(21|22|23|42|P0)\w{3}\]")
 
 def missing(lane: Lane) -> Iterator[str]:
     """The options and the operations that the fleet has, and the histories do not."""
-    source = "".join(Path(__file__).with_name(name).read_text() for name in ("trial.py", "handlers.py", "comparing.py", "lane.py"))
+    source = "".join(
+        Path(__file__).with_name(name).read_text() for name in ("trial.py", "handlers.py", "comparing.py", "lane.py")
+    )
     api, excused = lane.request("GET /openapi.json")[1], " ".join(NOT_MODELLED).split()
     for path, methods in api["paths"].items():
         if path.startswith(tuple(excused)) or path.removeprefix("/v1/workers").removeprefix("/{worker}") in USED_BY_PUPPET:

@@ -1,21 +1,16 @@
 """Compares the model with the real fleet. trial.py does that after each action of a history."""
 
 import os
-import re
-import shlex
 import time
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator, Sequence
-from dataclasses import dataclass, replace
-from datetime import UTC, datetime, timedelta
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from rig import until
-
-from histories import JUMPS, Action, Instruction, Sketch
-from jobs import HOUR, STOPPED, UNDO, WEEK, Job, Letter, Options, Refused, Undecided
+from histories import Action, Sketch
+from jobs import Job, Refused
 from lane import Connection, Document, Lane, NoConnection
-from model import Model, reach
+from model import Model
 
 T = TypeVar("T")
 
@@ -256,7 +251,9 @@ class Comparison:
                 del self.awaited_replies[id]
 
     def steps(self, job: Job, **query: object) -> list[Document]:
-        return list(self.lane.request("GET /v1/jobs/{subsystem}/{key}/steps", self.subsystem, job.key, **query)[1].get("steps", []))
+        return list(
+            self.lane.request("GET /v1/jobs/{subsystem}/{key}/steps", self.subsystem, job.key, **query)[1].get("steps", [])
+        )
 
     def done_steps(self, job: Job) -> set[str]:
         return {step["name"] for step in self.steps(job) if (step["kind"], step["state"]) == ("step", "succeeded")}
@@ -276,5 +273,3 @@ class Comparison:
 
 def choose(items: Sequence[T], number: int) -> T | None:
     return items[number % len(items)] if items else None
-
-

@@ -74,7 +74,11 @@ EXAMPLES = {
         *[send(Instruction("once"), SIGNAL), work(), Action("deploy"), Action("wake"), work()],
         *[Action("deploy"), Action("retry")],
     ],
-    "a charge whose answer was lost keeps its key": [send(Instruction("step", attempts=1)), work("own"), Action("retry", number=4)],
+    "a charge whose answer was lost keeps its key": [
+        send(Instruction("step", attempts=1)),
+        work("own"),
+        Action("retry", number=4),
+    ],
     "a correction withdraws the old mails": [send(ENQUEUE), work("permanent"), Action("retry", number=4)],
     "a shared child outlives its first run": [
         *[send(SHARE, run="r"), send(SHARE, run="s"), work(), work(), Action("cancel-run")],

@@ -1,22 +1,16 @@
 """The handler of all jobs. It follows a job's script, and does each thing in the model and in a puppet."""
 
-import os
 import re
-import shlex
 import time
-from collections import defaultdict
-from collections.abc import Callable, Generator, Iterator, Sequence
-from dataclasses import dataclass, replace
-from datetime import UTC, datetime, timedelta
-from typing import Any, TypeVar
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
 
-from rig import until
-
-from histories import JUMPS, Action, Instruction, Sketch
-from jobs import HOUR, STOPPED, UNDO, WEEK, Job, Letter, Options, Refused, Undecided
-from lane import Connection, Document, Lane, NoConnection
-from model import Model, reach
 from comparing import MINUTE_MS, Attempt, Comparison, Handler
+from histories import Instruction, Sketch
+from jobs import HOUR, UNDO, Job, Options, Undecided
+from lane import Connection, Document, NoConnection
+from model import reach
 
 ENDINGS = ("wait", "retry", "snooze", "unsafe", "skipped")
 """The results with which the fleet ends an attempt."""
@@ -353,7 +347,9 @@ class Handlers(Comparison):
 def named(instruction: Instruction, name: str, has_undo: bool) -> Instruction:
     branches = [named(wait, f"{name}-{place}", has_undo) for place, wait in enumerate(instruction.branches)]
     # A loser can be stopped as soon as it starts. Whether it has started must not matter.
-    branches = [replace(wait, child=wait.child and replace(wait.child, type=wait.child.type.replace("once", "work"))) for wait in branches]
+    branches = [
+        replace(wait, child=wait.child and replace(wait.child, type=wait.child.type.replace("once", "work"))) for wait in branches
+    ]
     branches = [replace(wait, on_error="raise") for wait in branches]
     return replace(instruction, name=name, branches=tuple(branches), undo=instruction.undo if has_undo else None)
 

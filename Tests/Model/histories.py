@@ -206,7 +206,11 @@ def new_generator(random: Random) -> Generator:
 
 def new_case(random: Random) -> Case:
     generator = new_generator(random)
-    verbs = ["send", *random.choices(["send", "send", "work"], k=2), *random.choices(generator.verbs, k=random.choice(LENGTHS) - 3)]
+    verbs = [
+        "send",
+        *random.choices(["send", "send", "work"], k=2),
+        *random.choices(generator.verbs, k=random.choice(LENGTHS) - 3),
+    ]
     return Case("new", random.choice(KINDS), tuple(action for verb in verbs for action in generator.actions(verb)))
 
 
@@ -288,7 +292,14 @@ def to_json(case: Case) -> str:
 
 
 def from_json(text: str) -> Case:
-    types = {"actions": Action, "sketch": Sketch, "child": Sketch, "options": Options, "script": Instruction, "branches": Instruction}
+    types = {
+        "actions": Action,
+        "sketch": Sketch,
+        "child": Sketch,
+        "options": Options,
+        "script": Instruction,
+        "branches": Instruction,
+    }
 
     def read(value: Any, type: Any) -> Any:
         if isinstance(value, list):

@@ -64,7 +64,9 @@ class Need:
 @dataclass(eq=False)
 class Step:
     kind: Literal["step", "sleep", "signal", "call", "all", "first"]
-    state: Literal["running", "started", "retrying", "waiting", "succeeded", "failed", "timed-out", "withdrawn", "again", "skipped"]
+    state: Literal[
+        "running", "started", "retrying", "waiting", "succeeded", "failed", "timed-out", "withdrawn", "again", "skipped"
+    ]
     """`started`: it must not be repeated, and has no result. `again`: a retry has reopened it."""
     began: int = 0
     """Its place among the steps that its job has begun."""
@@ -200,6 +202,11 @@ class Job:
     @property
     def has_ended(self) -> bool:
         return self.state not in ("waiting", "running")
+
+    @property
+    def can_be_stopped(self) -> bool:
+        """A job that a deploy has stopped is indeterminate, but it has done nothing unsafe."""
+        return not self.has_ended or self.code == "skipped"
 
     @property
     def is_undoing(self) -> bool:

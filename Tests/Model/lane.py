@@ -92,11 +92,9 @@ class Lane:
         self.broker = pika.BlockingConnection(pika.URLParameters(servers.environment["GAIA_AMQP_URL"] + "?heartbeat=0"))
         self.channel = self.broker.channel()
         self.channel.confirm_delivery()
-        self.reply_queue = self.channel.queue_declare(f"results-{name}", exclusive=True).method.queue
+        reply_queue = self.channel.queue_declare(f"results-{name}", exclusive=True).method.queue
         self.replies: set[str] = set()
-        self.channel.basic_consume(
-            self.reply_queue, lambda _, __, about, ___: self.replies.add(about.correlation_id), auto_ack=True
-        )
+        self.channel.basic_consume(reply_queue, lambda _, __, about, ___: self.replies.add(about.correlation_id), auto_ack=True)
 
     def start_worker(self) -> None:
         environment = self.servers.environment | {
@@ -208,7 +206,9 @@ class Lane:
 
     def dead_since(self, key: str) -> object:
         """When the ledger has last noted a dead letter with this key."""
-        return self.database.execute("select at from gaia.dead_letter where subsystem = %s and key = %s", [self.name, key]).fetchone()
+        return self.database.execute(
+            "select at from gaia.dead_letter where subsystem = %s and key = %s", [self.name, key]
+        ).fetchone()
 
     def delete(self, keys: list[str]) -> None:
         """Deletes the first job as retention does, when the results of all are published. Retention would come 15 s later."""
@@ -231,7 +231,9 @@ class Lane:
                         statement = sql.SQL("update gaia.{} set {} where subsystem = %(name)s and key = any (%(keys)s)")
                         values = {"minutes": minutes, "name": self.name, "keys": keys}
                         self.database.execute(statement.format(sql.Identifier(table), changes), values)
-                changes = sql.SQL(", ").join(sql.SQL(shift).format(sql.Identifier(name)) for name in ("lifted_at", "lift_seen_at"))
+                changes = sql.SQL(", ").join(
+                    sql.SQL(shift).format(sql.Identifier(name)) for name in ("lifted_at", "lift_seen_at")
+                )
                 statement = sql.SQL("update gaia.run_cancellation set {} where run = any (%(runs)s)")
                 self.database.execute(statement.format(changes), {"minutes": minutes, "runs": runs})
                 return

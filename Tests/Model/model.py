@@ -8,8 +8,26 @@ An action that the fleet must refuse raises `Refused`, and changes nothing. All 
 from collections.abc import Callable, Iterable
 from typing import Literal, TypeVar
 
-from jobs import ATTEMPTS, DAY, FINAL, HOUR, NOT_NEEDED, STOPPED, UNDO, WEEK, Ending, Job, Letter, Moment, Need, Options
-from jobs import Refused, State, Step, Undecided
+from jobs import (
+    ATTEMPTS,
+    DAY,
+    FINAL,
+    HOUR,
+    NOT_NEEDED,
+    STOPPED,
+    UNDO,
+    WEEK,
+    Ending,
+    Job,
+    Letter,
+    Moment,
+    Need,
+    Options,
+    Refused,
+    State,
+    Step,
+    Undecided,
+)
 
 T = TypeVar("T")
 
@@ -127,7 +145,7 @@ class Model:
     # and `skipped` end the attempt, whatever the handler does next.
 
     def visit(self, job: Job, name: str, has_undo: bool = False, is_inserted: bool = False) -> str | None:
-        """The handler comes to a step or a wait. Returns None if that must go ahead. Rule 1: a recorded one does not run again."""
+        """The handler comes to a step or a wait. Returns None if that must go ahead. Rule 1: a recorded one does not."""
         step = job.steps.get(name)
         if job.is_undoing:
             # Rule 4: the replay only finds the undos, and stops at the last one.
@@ -382,7 +400,9 @@ class Model:
         if replaced:
             # The jobs that name its key now wait for the new job, also if they had given up.
             job.signals, dependents = replaced.signals, self._dependents(job)
-            stopped = [one for one in dependents if not (one.has_ever_begun or self._own_objection(one)) and one.state == "cancelled"]
+            stopped = [
+                one for one in dependents if not (one.has_ever_begun or self._own_objection(one)) and one.state == "cancelled"
+            ]
             self._run_again(stopped, repeat=[one.key for one in stopped if one.code == "not-needed"])
         if before and all(need.key != key for need in before.needs):
             before.needs.append(Need(key, "success", self.now, is_from_before=True))
@@ -438,7 +458,7 @@ class Model:
     # How a job ends
 
     def _close(self, job: Job, state: State, code: str | None = None, drops: bool = False) -> None:
-        """Rule 4: called children end before their caller, and a job that ends badly undoes its steps. Every ending comes here."""
+        """Rule 4: called children end before their caller, and a job that ends badly undoes its steps."""
         is_saga = any(step.undo == "on-failure" for step in job.steps.values())
         winds_down = state == "cancelled" or (state == "discarded" and (drops or code == "deadline" or is_saga))
         children = [self.jobs[step.child] for step in job.steps.values() if step.child and (step.is_open or step.is_stopping)]
@@ -471,7 +491,9 @@ class Model:
     def _calls_to_give_up(self, job: Job) -> list[tuple[Step, Job]]:
         """The children that have failed, keep steps that need an undo, and are of no use to any other job."""
         calls = [(step, self.jobs[step.child]) for name, step in job.steps.items() if step.child and not name.startswith(UNDO)]
-        calls = [(step, child) for step, child in calls if child.state == "discarded" and not (child.is_dropped or step.is_skipped)]
+        calls = [
+            (step, child) for step, child in calls if child.state == "discarded" and not (child.is_dropped or step.is_skipped)
+        ]
         return [(step, child) for step, child in calls if child.is_child and not self._needers(child) and self.needs_undo(child)]
 
     # Operators
@@ -483,7 +505,7 @@ class Model:
         if job.ending and job.ending.winds_down:
             job.is_given_up |= is_decision and job.ending.state == "cancelled"
             return
-        if (job.has_ended or job.ending) and job.code != "skipped":
+        if job.ending or not job.can_be_stopped:
             # To cancel a job that has failed means to give it up, so that its steps are undone.
             has_failed = (job.ending or job).state == "discarded" or (job.state == "indeterminate" and job.started)
             if not (has_failed and not job.is_dropped and self.needs_undo(job)):
@@ -582,6 +604,8 @@ class Model:
             # A job that is stuck ends without more undos.
             job.failed_step, end = None, self._end if job.ending else self._close
             return end(job, "succeeded" if decision == "succeeded" else "discarded", drops=decision == "discarded")
+        if not job.ending and self.overlaps(job.run):
+            raise Refused("overlap")
         if decision == "skipped":
             if name.startswith(UNDO) and name not in job.started:
                 raise Refused("an undo cannot be skipped")
@@ -601,6 +625,8 @@ class Model:
         """The operator names one job. That overrides decisions about it. `repeat` names the steps that run again."""
         if job.ending and not all(name.startswith(UNDO) for name in repeat):
             raise Refused("only its undos can run")
+        if self.overlaps(job.run):
+            raise Refused("overlap")
         if not self._run_again([job], is_named=True, version=version, repeat=set(repeat)):
             raise Refused(self.judge([job], is_named=True, repeat=set(repeat))[job])
 
@@ -648,8 +674,6 @@ class Model:
                 reason = "not-needed"
             if not reason and job.is_child and not is_named and not self._is_wanted(job, heeds_people=True):
                 reason = "caught"
-            if not reason and self.overlaps(job.run):
-                reason = "overlap"
             reasons[job] = None if job.key in repeat else reason
 
         def followers(job: Job) -> list[Job]:
@@ -659,6 +683,7 @@ class Model:
         reasons |= dict.fromkeys(reach([job for job in jobs if not reasons[job]], followers))
         if not is_named:
             reasons |= {job: "compensated" for job in self._compensated(repeat) if reasons.get(job, "") is None}
+            reasons |= {job: "overlap" for job, reason in reasons.items() if not reason and self.overlaps(job.run)}
 
         def would_be_cancelled(job: Job) -> bool:
             upstream = [self.jobs[need.key] for need in job.needs if need.is_strict and not need.is_met and need.key in self.jobs]
@@ -668,7 +693,9 @@ class Model:
             reasons |= dict.fromkeys(stuck, "upstream")
         return reasons
 
-    def _own_objection(self, job: Job, is_named: bool = False, repeat: Iterable[str] = (), leaves_run: bool = False) -> str | None:
+    def _own_objection(
+        self, job: Job, is_named: bool = False, repeat: Iterable[str] = (), leaves_run: bool = False
+    ) -> str | None:
         if job.state not in STOPPED or job.code == "withdrawn":
             return job.code or job.state
         if self._is_run_cancelled(job) and not (job.ending or leaves_run):
@@ -686,7 +713,7 @@ class Model:
             return "step-indeterminate"
         # The handler has reacted to a failure with other steps, and has then failed with it. It would do that again.
         step = job.steps.get(job.failed_step or "")
-        if job.state == "discarded" and step and job.failed_step not in repeat and self._is_followed(job, step):
+        if job.state == "discarded" and step and job.failed_step not in set(repeat) and self._is_followed(job, step):
             return "handled"
         reopened = self._steps_to_reopen(job, set(repeat))
         for name, step in job.steps.items():
@@ -713,7 +740,9 @@ class Model:
                     return True
                 continue
             is_left = step.state == "skipped" or (step.group and step not in self._steps_to_reopen(caller, set()).values())
-            is_over = caller.state == "succeeded" or self._is_followed(caller, step) or (heeds_people and self._is_decided(caller))
+            is_over = (
+                caller.state == "succeeded" or self._is_followed(caller, step) or (heeds_people and self._is_decided(caller))
+            )
             if not (is_left or is_over) and (not caller.is_child or self._is_wanted(caller, heeds_people)):
                 return True
         return False
@@ -787,7 +816,11 @@ class Model:
         names = {name for name, step in job.steps.items() if name in repeat or is_reopened(name, step)}
         # A group runs again as a whole.
         groups = names | {job.steps[name].group for name in names if job.steps[name].state != "withdrawn"}
-        return {name: step for name, step in job.steps.items() if name in groups or (step.state == "withdrawn" and step.group in groups)}
+        return {
+            name: step
+            for name, step in job.steps.items()
+            if name in groups or (step.state == "withdrawn" and step.group in groups)
+        }
 
     def _reopen_steps(self, job: Job, repeat: set[str], is_corrected: bool) -> None:
         reopened = self._steps_to_reopen(job, repeat)
@@ -811,7 +844,9 @@ class Model:
             step.state, step.ended_after, step.group, step.failures = "again", None, None, 0
             step.is_stopping = step.is_skipped = False
         for step in job.steps.values():
-            step.keeps_key |= is_corrected and step.state not in ("succeeded", "again") and (step.failures > 0 or step.is_uncertain)
+            step.keeps_key |= (
+                is_corrected and step.state not in ("succeeded", "again") and (step.failures > 0 or step.is_uncertain)
+            )
         job.steps = {name: step for name, step in job.steps.items() if not (step.branch and name in reopened)}
         job.awaited = [step for step in job.awaited if step.state != "again"]
 
@@ -836,14 +871,14 @@ class Model:
 
     def _needers(self, child: Job) -> list[Job]:
         """The jobs that need a child's result, the oldest first."""
-        callers = [caller for caller, _ in self._calls_of(child, "waiting", "again") if not caller.has_ended]
+        callers = [caller for caller, _ in self._calls_of(child, "waiting", "again")]
+        # An indeterminate caller still waits, because an operator may let it go on.
+        callers = [one for one in callers if one.state not in FINAL and (not one.ending or UNDO in child.key)]
         needs = {job: [(need.key, need.kind) for need in self._open_needs(job)] for job in self._dependents(child)}
         return [job for job in self.jobs.values() if job in callers or (child.key, "success") in needs.get(job, [])]
 
     def _is_abandoned(self, child: Job) -> bool:
-        """An indeterminate caller still waits, because an operator may let it go on."""
-        is_awaited = any(caller.state == "indeterminate" for caller, _ in self._calls_of(child, "waiting", "again"))
-        return child.is_child and child.state not in FINAL and not (is_awaited or self._needers(child))
+        return child.is_child and child.state not in FINAL and not self._needers(child)
 
     def _open_needs(self, job: Job) -> list[Need]:
         if job.has_ended or job.has_begun or job.ending:
@@ -1002,7 +1037,7 @@ class Model:
         return bool(heir and self._move(job, heir))
 
     def _cancel_with_run(self, job: Job) -> bool:
-        if job.has_ended or job.must_stop or job.ending or not self._is_run_cancelled(job):
+        if not job.can_be_stopped or job.must_stop or job.ending or not self._is_run_cancelled(job):
             return False
         self.cancel(job.key, is_decision=False)
         return True
@@ -1018,8 +1053,7 @@ class Model:
         """Rule 4: a child that its caller no longer waits for is cancelled, unless another job needs it too."""
         for step in [step for step in job.steps.values() if step.is_stopping]:
             child = self.jobs[step.child or ""]
-            can_stop = child.code == "skipped" or not (child.has_ended or child.must_stop or child.ending)
-            if can_stop and self._is_abandoned(child):
+            if child.can_be_stopped and not (child.must_stop or child.ending) and self._is_abandoned(child):
                 self.cancel(child.key, is_decision=False)
                 return True
             if job.state not in FINAL and child.state not in FINAL and (step.has_asked or self._is_abandoned(child)):

@@ -20,14 +20,15 @@ import psycopg
 
 from bugs import Bug, Function, all_bugs, read_functions, with_notification, witnesses
 from check import FAULT_IN_SQL, Tally, logged, run_case, run_cases, start_lanes
+from comparing import PATIENCE
 from histories import KINDS, Case
 from lane import Lane
 from steering import rehearse, short_run
-from comparing import PATIENCE
 
 SURVIVORS = Path(__file__).with_name("survivors.txt")
 SWIFT_SUITES = (
-    r"^FleetStoreTests\.\w*(Step|Undo|Wind|Group|Branch|Deploy|Signal|Call|Child|Key|Run|Retry|Depend|Cleanup|Plan|Deadline|Expiry)"
+    r"^FleetStoreTests\.\w*(Step|Undo|Wind|Branch|Deploy|Signal|Call|Child|Correct|Key|Run|Retry|Depend|Cleanup|Plan|"
+    r"Deadline|Deferred|Expiry)"
 )
 
 

@@ -7,7 +7,7 @@ Each attempt connects to the test, and they exchange lines of JSON:
     handler   {"body": IDEMPOTENCY KEY}, if the body of a step runs. That is the effect. The test says how the body ends
     handler   {"result": "ok"}, or the code of the error. A branch that parks ends the attempt, and closes the connection
 
-An undo runs after its handler has ended, so it has a connection of its own. It begins with {"job": KEY, "undo": NAME, "body": KEY}.
+An undo runs after its handler has ended, so it has its own connection. It begins with {"job": KEY, "undo": NAME, "body": KEY}.
 """
 
 import asyncio
@@ -80,10 +80,10 @@ class Puppet:
         """Returns `ok`. For `first`, it returns the name of the winner."""
         job, name, child = self.job, order.get("name", ""), order.get("job", {})
         time = timedelta(milliseconds=order["ms"]) if "ms" in order else None
-        formerly, is_inserted = order.get("formerly"), order.get("inserted", False)
+        renamed: Any = {"formerly": order["formerly"]} if "formerly" in order else {}
 
         async def body() -> None:
-            end(await self.ask(body=job.step_key(name, formerly=formerly)))
+            end(await self.ask(body=job.step_key(name, **renamed)))
 
         async def branch(wait: Order) -> str:
             await self.obey(wait)
@@ -93,9 +93,9 @@ class Puppet:
             case "step" if order.get("beside"):
                 await self.step_beside_failure(name)
             case "step":
-                step = job.step_at_most_once if order.get("once") else job.step
+                step: Any = job.step_at_most_once if order.get("once") else job.step
                 policy: Any = {"attempts": order["attempts"], "backoff": "fixed 100ms"} if "attempts" in order else {}
-                await step(name, body, undo=self.undo(order), formerly=formerly, inserted=is_inserted, **policy)
+                await step(name, body, undo=self.undo(order), inserted="inserted" in order, **renamed, **policy)
             case "sleep":
                 await job.sleep(name, time or timedelta())
             case "signal":

@@ -96,7 +96,9 @@ def choose_short_run(tries: int, seed: str) -> None:
     examples = [rehearse(case) for case in example_cases(in_all_lanes=False)]
     reached, cost = set[Goal]().union(*(one.goals for one in examples)), sum(one.cost for one in examples)
     # A history with a burst takes as long as ten others, and an example has one.
-    candidates = {case: rehearse(case) for case in search(tries, Random(seed)) if all(one.verb != "burst" for one in case.actions)}
+    candidates = {
+        case: rehearse(case) for case in search(tries, Random(seed)) if all(one.verb != "burst" for one in case.actions)
+    }
     chosen: list[Case] = []
 
     def worth(case: Case) -> float:

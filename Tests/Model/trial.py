@@ -1,23 +1,20 @@
 """Runs one history against the model and the real fleet. Each action of a history is a method."""
 
-import os
 import re
 import shlex
-import time
-from collections import defaultdict
-from collections.abc import Callable, Generator, Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from typing import Any, TypeVar
+from typing import Any
 
 from rig import until
 
-from histories import JUMPS, Action, Instruction, Sketch
-from jobs import HOUR, STOPPED, UNDO, WEEK, Job, Letter, Options, Refused, Undecided
-from lane import Connection, Document, Lane, NoConnection
-from model import Model, reach
-from comparing import MINUTE_MS, Mismatch, choose
+from comparing import Mismatch, choose
 from handlers import Handlers, describe, describe_script
+from histories import JUMPS, Action, Instruction, Sketch
+from jobs import HOUR, STOPPED, WEEK, Job, Letter, Options, Undecided
+from lane import Document
+from model import reach
 
 JOBS_MAX = 9
 READING_VERBS = {"explain", "show", "steps", "tree", "list"}
@@ -70,7 +67,7 @@ class Trial(Handlers):
     # Producers
 
     def with_reply(self, document: Document) -> Document:
-        return document | {"reply_to": self.lane.reply_queue, "correlation_id": f"{self.prefix}{len(self.log)}"}
+        return document | {"reply_to": f"results-{self.subsystem}", "correlation_id": f"{self.prefix}{len(self.log)}"}
 
     def send(self, action: Action) -> None:
         model, late, shared = self.model, f"{self.prefix}late", f"{self.prefix}shared"
@@ -131,7 +128,9 @@ class Trial(Handlers):
 
     def signal(self, action: Action) -> None:
         def names(job: Job) -> list[str]:
-            return [one.name for outer in self.sketches[job.key].script for one in (outer, *outer.branches) if "signal" in one.verb]
+            return [
+                one.name for outer in self.sketches[job.key].script for one in (outer, *outer.branches) if "signal" in one.verb
+            ]
 
         if job := self.choose(action, lambda job: names(job) and job.key not in self.in_broker):
             self.send_signal(job, names(job)[action.number % len(names(job))])
@@ -175,7 +174,9 @@ class Trial(Handlers):
         if verb == "correct":
             sketch = self.sketches[key]
             document = self.document(key, sketch)
-            self.both(f"send {key} by sql", lambda: model.send(key, "work", sketch.options), lambda: self.lane.send("sql", document))
+            self.both(
+                f"send {key} by sql", lambda: model.send(key, "work", sketch.options), lambda: self.lane.send("sql", document)
+            )
             return
         self.note(f"{verb} the dead letter {key}")
         model.letters[key].is_dropped = verb == "drop"
@@ -330,7 +331,9 @@ class Trial(Handlers):
 
     def give_up(self, action: Action) -> None:
         """Cancels or drops a job that has failed or is ending."""
-        if not (job := self.choose(action, lambda job: job.steps and (job.ending or job.state in ("discarded", "indeterminate")))):
+        if not (
+            job := self.choose(action, lambda job: job.steps and (job.ending or job.state in ("discarded", "indeterminate")))
+        ):
             return
         if action.number % 2 or job.state != "discarded" or job.is_dropped:
             return self.cancel_job(job)
@@ -446,7 +449,7 @@ class Trial(Handlers):
             return key.startswith(filter.get("key", "")) and (one.subject, one.run) == wanted
 
         tests: dict[str, Callable[[Job], bool]] = {
-            "cancel": lambda job: not job.has_ended and (includes_cleanup or not job.is_cleanup),
+            "cancel": lambda job: job.can_be_stopped and (includes_cleanup or not job.is_cleanup),
             "retry": lambda job: not model.objection(job),
             "drop": lambda job: job.state == "discarded" and not job.is_dropped,
             "wake": lambda job: bool(job.is_parked and not job.ending),
@@ -510,7 +513,9 @@ class Trial(Handlers):
     def resolve(self, action: Action) -> None:
         if job := self.choose(action, lambda job: job.state == "indeterminate"):
             decision = ["succeeded", "discarded", "succeeded", "skipped"][action.number % 4]
-            names = self.model.open_questions(job) + (job.outstanding + sorted(job.unreached)) * (decision == "skipped" or action.pick == 23)
+            names = self.model.open_questions(job) + (job.outstanding + sorted(job.unreached)) * (
+                decision == "skipped" or action.pick == 23
+            )
             name = choose(names, action.pick // 2) if decision != "discarded" and action.number != 22 else None
             decision = "succeeded" if decision == "skipped" and not name else decision
             body = {"decision": decision} | ({"step": name} if name else {})
@@ -626,5 +631,3 @@ class Trial(Handlers):
                 model.skip(job)
             case _:
                 raise Mismatch("the model does not know this command")
-
-
