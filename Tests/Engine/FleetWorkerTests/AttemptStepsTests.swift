@@ -89,11 +89,13 @@ struct AttemptStepsTests {
         let script = ScriptedSteps(
             finished: [
                 "text": (.step, .succeeded(output: #""x""#)), "late": (.signal, .timedOut),
+                "stopped": (.step, .withdrawn),
                 "child": (.call, .failed(error: #"{"state": "cancelled", "code": "c", "message": "m"}"#)),
             ], answers: ["record stale": .stale, "record large": .invalid("too large")])
         let cases: [(String, @Sendable (JobContext) async throws -> Int)] = [
             ("permanent step.undecodable", { try await $0.step("text") { 1 } }),
             ("permanent step.invalid", { try await $0.step("late") { 1 } }),
+            ("permanent step.invalid", { try await $0.step("stopped") { 1 } }),
             ("permanent step.invalid", { try await $0.step("a/b") { 1 } }),
             ("permanent step.invalid", { try await $0.step("undo:a") { 1 } }),
             ("permanent step.invalid", { try await $0.step("old", retry: RetryPolicy(ageMax: .days(1))) { 1 } }),

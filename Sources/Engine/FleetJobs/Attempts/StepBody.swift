@@ -63,6 +63,8 @@ extension AttemptSteps {
         if let end = visit.recordedEnd { return (visit.name, try Self.output(of: end, visit)) }
         let answer = try await releasingName(of: visit) {
             try await awaitTurn(of: visit)
+            // The ledger would not record its result, so its body must not run.
+            if visit.row?.answer == .withdrawn { return StepAnswer.withdrawn }
             do { return try await runInProgress(visit, isRepeatable: isRepeatable, retry: retry, body) } catch let
                 parked
                 as StepBody.Parked
