@@ -201,6 +201,17 @@ struct AttemptStepsTests {
         }
     }
 
+    @Test("An at-most-once step does not run again for a step inside it")
+    func nestedInOnce() async throws {
+        let script = ScriptedSteps()
+        let outcome = try await script.run { context in
+            try await context.step("outer", isRepeatable: false) {
+                try await context.step("inner") { () -> Int in throw JobFailure(.transient, code: "no", message: "") }
+            }
+        }
+        #expect(outcome == "unsafe step.indeterminate" && script.log.value == ["start outer", "fail inner"])
+    }
+
     @Test("An interruption is no failure of a step, and a wait beside it does not hide a timeout")
     func interrupted() async throws {
         let script = ScriptedSteps()

@@ -5,8 +5,6 @@ final class StepBody: Sendable {
     /// Why a step goes on only in a later attempt.
     struct Parked: Error {
         let ending: AttemptEnding
-        /// Whether the error that has caused it says that nothing was changed.
-        let hadNoEffect: Bool
     }
 
     let name: String
@@ -20,11 +18,7 @@ final class StepBody: Sendable {
     var parked: Parked? { nested.withLock(\.self) }
 
     func park(_ other: Parked) {
-        nested.withLock { parked in
-            let first = parked ?? other
-            parked = Parked(
-                ending: max(other.ending, first.ending), hadNoEffect: first.hadNoEffect && other.hadNoEffect)
-        }
+        nested.withLock { parked in parked = Parked(ending: max(other.ending, (parked ?? other).ending)) }
     }
 }
 
@@ -85,11 +79,11 @@ extension AttemptSteps {
         let (place, task) = (place, Self.currentTask)
         if isDryRun {
             _ = try await write(.start(), step: visit.name)
-            throw StepBody.Parked(ending: .wait, hadNoEffect: true)
+            throw StepBody.Parked(ending: .wait)
         }
         // Inside another step it is too late to stop.
         if !isRepeatable, place.body == nil, shouldHandBack() {
-            throw StepBody.Parked(ending: AttemptEnding(rank: .handBack, outcome: .handedBack), hadNoEffect: true)
+            throw StepBody.Parked(ending: AttemptEnding(rank: .handBack, outcome: .handedBack))
         }
         let (use, isOwnTask) = try update { state in
             let isOwnTask = state.attempt[branch: place.branch].task == task
@@ -163,14 +157,20 @@ extension AttemptSteps {
             }
         } catch {
             guard let parked = own.parked else { return try await fail(step, with: error) }
-            if parked.hadNoEffect, error is JobSuspension { try await forget(step) }
-            throw parked
+            throw Self.parking(step, after: parked)
         }
-        if let parked = own.parked { throw parked }
+        if let parked = own.parked { throw Self.parking(step, after: parked) }
         let answer = try await write(
             .record(output: output, took: .now - began), step: step.name, options: step.visit.options)
         update { $0.started[step.name] = nil }
         return answer
+    }
+
+    /// A nested step goes on later. The outer body may have had its effect before that, so its intent stays.
+    private static func parking(_ step: StepTry, after nested: StepBody.Parked) -> StepBody.Parked {
+        if step.isRepeatable { return nested }
+        let error = StepError.indeterminate(step: step.name, reason: "a step inside it must run again")
+        return StepBody.Parked(ending: AttemptEnding(rank: .indeterminate, outcome: .failed(error.failure)))
     }
 
     /// Writes the intent. Returns the end of the step if it has one already.
@@ -196,10 +196,10 @@ extension AttemptSteps {
 
     /// Decides what the error of a body means. Returns the end of the step if it has one now.
     private func fail(_ step: StepTry, with error: any Error) async throws -> StepAnswer {
-        var hadNoEffect = (error as? JobFailure).map { $0.kind != .unsafe } ?? (error is JobSnooze)
+        let hadNoEffect = (error as? JobFailure).map { $0.kind != .unsafe } ?? (error is JobSnooze)
         var isOfLibrary = error is ClaimLost || error is JobSuspension || error is StepError
         // A nested step has failed for good.
-        if case StepError.failed = error { (hadNoEffect, isOfLibrary) = (true, false) }
+        if case StepError.failed = error { isOfLibrary = false }
         if isOfLibrary || Task.isCancelled || read(\.attempt.isInterrupted) {
             if hadNoEffect { try await forget(step) }
             throw error
@@ -208,7 +208,7 @@ extension AttemptSteps {
         if let later = AttemptEnding.later(after: error) {
             if hadNoEffect || step.isRepeatable && read(\.isJobRepeatable) {
                 try await forget(step)
-                throw StepBody.Parked(ending: later, hadNoEffect: hadNoEffect)
+                throw StepBody.Parked(ending: later)
             }
             // A lock or a limit has thrown, and the effect may have come before that.
             failure = JobFailure(.unsafe, code: failure.code, message: failure.message)
@@ -230,7 +230,7 @@ extension AttemptSteps {
             ending = AttemptEnding(rank: .indeterminate, outcome: .failed(error.failure))
         default: return answer
         }
-        throw StepBody.Parked(ending: ending, hadNoEffect: hadNoEffect)
+        throw StepBody.Parked(ending: ending)
     }
 }
 
