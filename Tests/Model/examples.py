@@ -59,7 +59,7 @@ EXAMPLES = {
     "waiting is free": [PAUSE, send(way=1), EIGHT_DAYS, RESUME, work("snooze"), *AN_HOUR, work("transient")],
     "each step has all attempts": [send(STEP, STEP, STEP, attempts=2), work("transient"), *[work("ok", "transient")] * 2],
     "a child ends with the deadline of its tick": [TICK, work(), work(), TICK, TEN_HOURS, TICK],
-    "a job that is cancelled inside a later step is refunded": [send(CHARGE, STEP), work("ok", "hang"), Action("cancel")],
+    "a job that is cancelled inside a later step is refunded": [send(CHARGE, STEP), work("ok", "stall"), Action("cancel")],
     "a job is refunded at its deadline, and charged anew by a retry": [
         *[send(Instruction("once", undo="call"), SIGNAL, deadline=3 * HOUR + 5), work(), TEN_HOURS],
         *[work(), work(), Action("retry")],
@@ -89,7 +89,31 @@ EXAMPLES = {
         *[send(run="r", delay=50), Action("dead-letter", sketch=Sketch(options=Options(run="r")))],
         *[Action("bulk"), Action("dead", number=2)],
     ],
-    "a failed tick does not run beside the next one": [Action("tick"), work("permanent"), Action("tick"), RETRY_RUN],
+    "a failed tick does not run beside the next one": [
+        *[Action("tick", sketch=Sketch(script=(Instruction("once"),))), work("own"), Action("tick")],
+        *[RETRY_RUN, Action("retry"), Action("resolve")],
+    ],
+    "a second caller revives a child that was stopping": [
+        *[send(SHARE, run="r"), send(SHARE, run="s"), work(), Action("work", 1, fates=("block",)), Action("cancel-run")],
+        *[work(), work("transient")],
+    ],
+    "a child stops with the last job that needs it": [
+        send(SHARE),
+        work(),
+        send(after="success"),
+        Action("cancel"),
+        Action("cancel", 1),
+    ],
+    "a job waits for a child that a correction replaces": [
+        *[send(ENQUEUE), work("permanent"), send(after="success"), Action("retry", number=4)],
+    ],
+    "a cancellation outlasts a crash": [send(), work("block"), Action("cancel"), Action("crash")],
+    "an interrupted charge is decided before it is refunded": [
+        *[send(STEP, Instruction("once", undo="step"), Instruction("once")), work("ok", "ok", "stall"), Action("cancel")],
+        *[Action("resolve", number=22), Action("resolve", pick=23), Action("resolve")],
+    ],
+    "a job does not expire during its delay": [send(delay=50, expiry=40)],
+    "a schedule with a priority keeps the mode fair": [TICK, Action("mode")],
     "retention keeps a run whole": [
         *[send(SIGNAL, run="r"), send(type="brief", run="r", after="success"), work()],
         *[Action("cancel-run"), TEN_HOURS, RETRY_RUN],

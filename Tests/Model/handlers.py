@@ -143,7 +143,7 @@ class Handlers(Comparison):
                 attempt.steps = failed
                 return pass_on("failed")
         attempt.steps = []
-        return self.end(attempt, "ok" if job.is_undoing else self.fate())
+        return self.end(attempt, "ok" if job.is_undoing else self.fate().replace("stall", "ok"))
 
     def name_of(self, job: Job, instruction: Instruction) -> str:
         """The name under which the step is recorded."""
@@ -217,7 +217,7 @@ class Handlers(Comparison):
         self.check_key(answer.get("body", ""), job, name)
         self.errors.pop((job, name), None)
         self.model.begin_body(job, name, is_once, bool(step.undo))
-        while (fate := "ok" if step.verb == "beside" else self.fate()) in ("hang", "block"):
+        while (fate := "ok" if step.verb == "beside" else self.fate()) in ("hang", "block", "stall"):
             self.log[-1] += " hangs"
             yield
         self.log[-1] += f" ({fate})" * (fate != "ok")

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, fields, is_dataclass, replace
+from itertools import islice
 from random import Random
 from typing import Any
 
@@ -36,7 +37,8 @@ INSTRUCTIONS = ["step", "step", "once", "beside", "sleep", "signal", "timed-sign
 INSTRUCTIONS += ["all", "first"]
 WAITS = ["sleep", "signal", "timed-signal", "call"]
 # What happens next in a handler. `hang` leaves it where it is. `block` does so too, and it then ignores a cancellation.
-FATES = ["ok"] * 5 + ["transient", "transient", *["permanent"] * 4, "own", "snooze", "hang", "block"]
+# `stall` leaves it in the body of its next step.
+FATES = ["ok"] * 5 + ["transient", "transient", *["permanent"] * 4, "own", "snooze", "hang", "block", "stall"]
 ACTIONS = {"send": 5, "work": 16, "pass-time": 3, "cancel": 3, "retry": 8, "advice": 3, "signal": 3, "repeat": 1, "pause": 2}
 ACTIONS |= {"cancel-run": 2, "retry-run": 5, "bulk": 2, "resolve": 5, "skip": 4, "run-now": 1, "tick": 1, "crash": 2, "mode": 1}
 ACTIONS |= {"finish": 1, "burst": 2, "deploy": 3, "wake": 1, "dead-letter": 1, "dead": 1, "reuse": 2, "hurry": 2, "take-back": 1}
@@ -251,11 +253,14 @@ def simpler(value: Any) -> Iterator[Any]:
                     yield replace(value, **{member.name: new})
 
 
-def shrink(case: Case, test: Callable[[Case], bool]) -> Case:
+def shrink(case: Case, test: Callable[[Case], bool], only_actions: bool = False) -> Case:
     """Leaves out one thing after another, as long as the test holds."""
-    place = 0
-    while smaller := next(iter(list(simpler(case))[place:]), None):
-        if smaller.actions and test(smaller):
+    for place in reversed(range(len(case.actions))):
+        shorter = replace(case, actions=(*case.actions[:place], *case.actions[place + 1 :]))
+        case = shorter if shorter.actions and test(shorter) else case
+    place = len(case.actions)
+    while not only_actions and (smaller := next(islice(simpler(case), place, None), None)):
+        if test(smaller):
             case = smaller
         else:
             place += 1

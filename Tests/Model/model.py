@@ -276,7 +276,7 @@ class Model:
         elif step and step.is_open:
             self._revive(job, child, can_have_failed=True, version=version)
         elif child.version != version:
-            return "step.invalid"
+            raise Undecided("a skipped call meets its old child with another payload")
         else:
             self._revive(job, child, can_have_failed=False, version=version)
         job.children.add(key)
@@ -391,7 +391,8 @@ class Model:
         try:
             job = self.send(key, type, options, parent.version, parent)
         except Refused:
-            self.jobs |= {key: replaced} if replaced else {}
+            if replaced:
+                raise Undecided("the mode has changed since the job was enqueued") from None
             return "workflow.invalid"
         if job.version != parent.version:
             return "workflow.invalid"
@@ -584,7 +585,7 @@ class Model:
 
     def run_now(self, job: Job) -> None:
         for step in self._awaited_steps(job):
-            step.until = self.now if step.kind == "sleep" else step.until
+            step.until = self.now
         job.not_before = min(job.not_before, self.now)
 
     def wake(self, job: Job) -> None:

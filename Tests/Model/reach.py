@@ -66,6 +66,7 @@ class _Probes(ast.NodeTransformer):
 
     def visit_If(self, node: ast.If) -> ast.AST:
         if "raise Undecided" in ast.unparse(node.body[0]).partition("\n")[0]:
+            node.orelse = [self.visit(one) for one in node.orelse]
             return node  # It only ends the history.
         node.test = self.probe("branch", node.test)
         node.body, node.orelse = [self.visit(one) for one in node.body], [self.visit(one) for one in node.orelse]

@@ -1,6 +1,5 @@
 """Chooses histories by what they reach. It runs the model without a fleet, which takes a few milliseconds for a history."""
 
-import traceback
 from collections import Counter
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -13,10 +12,11 @@ from reach import Goal
 from trial import Trial
 
 CHOSEN = Path(__file__).with_name("chosen.jsonl")
-COMPARISONS_MAX = 800
+COMPARISONS_MAX = 780
 """Limits the time of the short run. What its branches leave of this goes to conditions and to pairs of features."""
 START_COST = 3
 """To begin and end a history takes about as long as this many comparisons."""
+CRASH_COST = 15
 WEIGHTS = {"branch": 100, "condition": 10, "pair": 1}
 
 
@@ -35,7 +35,8 @@ def rehearse(case: Case) -> Rehearsal:
     except Exception as error:
         error.add_note(f"The model fails by itself in this history: {to_json(case)}")
         raise
-    return Rehearsal(reach.take().union(*map(reach.pairs, trial.features.values())), trial.comparisons, trial.log)
+    cost = trial.comparisons + CRASH_COST * trial.has_crashed
+    return Rehearsal(reach.take().union(*map(reach.pairs, trial.features.values())), cost, trial.log)
 
 
 def example_cases(in_all_lanes: bool) -> list[Case]:
@@ -46,6 +47,7 @@ def example_cases(in_all_lanes: bool) -> list[Case]:
         needs_fair = any(word in repr(sketches) for word in ("group='", "priority=1")) or Action("burst") in actions
         swift = "swift-fair" if needs_fair or number % 2 else "swift-fifo"
         kinds = [swift, "python"] if any(sketch.script for sketch in sketches) else ["python" if number % 3 == 2 else swift]
+        kinds = [swift] if Action("mode") in actions else kinds
         cases += [Case(name, kind, (*actions, Action("finish"))) for kind in (KINDS if in_all_lanes else kinds)]
     return cases
 
@@ -68,37 +70,33 @@ def new_cases(count: int, seed: str) -> list[Case]:
     return cases
 
 
+def is_slow(case: Case) -> bool:
+    """A burst takes as long as ten histories, and so does a wait for retention. The examples have both."""
+    return any(word in repr(case) for word in ("'burst'", "'brief'"))
+
+
 def search(tries: int, random: Random) -> list[Case]:
     """Keeps each history that reaches something new, and varies the kept ones, as a fuzzer does."""
-    kept, reached = short_run(), set[Goal]()
-    reached.update(*(rehearse(case).goals for case in kept))
+    kept = [case for case in short_run() if not is_slow(case)]
+    reached = set[Goal]().union(*(rehearse(case).goals for case in kept))
     for _ in range(tries):
         case = new_case(random) if random.random() < 0.25 else vary(random, random.choice(kept))
-        try:
-            goals = rehearse(case).goals
-        except Exception:
-            traceback.print_exc()
-            raise SystemExit("Correct the model, and choose again.") from None
-        if rules := {goal for goal in goals - reached if goal.kind != "pair"}:
-            case = shrink_for(case, rules)
-            goals = rehearse(case).goals
-        if goals - reached:
-            kept.append(case)
-            reached |= goals
+        if is_slow(case):
+            continue
+        if goals := {goal for goal in rehearse(case).goals - reached if goal.kind != "pair"}:
+            kept.append(case := shrink_for(case, goals, only_actions=True))
+            reached |= rehearse(case).goals
     return kept
 
 
-def shrink_for(case: Case, goals: set[Goal]) -> Case:
-    return shrink(case, lambda smaller: goals <= rehearse(smaller).goals)
+def shrink_for(case: Case, goals: set[Goal], only_actions: bool = False) -> Case:
+    return shrink(case, lambda smaller: goals <= rehearse(smaller).goals, only_actions)
 
 
 def choose_short_run(tries: int, seed: str) -> None:
     examples = [rehearse(case) for case in example_cases(in_all_lanes=False)]
     reached, cost = set[Goal]().union(*(one.goals for one in examples)), sum(one.cost for one in examples)
-    # A history with a burst takes as long as ten others, and an example has one.
-    candidates = {
-        case: rehearse(case) for case in search(tries, Random(seed)) if all(one.verb != "burst" for one in case.actions)
-    }
+    candidates = {case: rehearse(case) for case in search(tries, Random(seed))}
     chosen: list[Case] = []
 
     def worth(case: Case) -> float:
