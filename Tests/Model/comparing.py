@@ -193,12 +193,12 @@ class Comparison:
         for connection in self.arrived:
             yield f"a handler runs {connection.hello['job']}, which the model does not allow"
         # Those that have changed come first, because they are what the test waits for.
-        for job in sorted(model.jobs.values(), key=lambda job: self.compared.get(job) == (job.state, model.wait_of(job))):
+        for job in sorted(model.jobs.values(), key=lambda job: self.compared.get(job) == (job.state, model.wait_of(job), job.ended_at)):
             expected = job.state, model.wait_of(job)
             if job.state == "running" and (job not in self.attempts or self.attempts[job].connection.has_ended):
                 yield f"no handler runs {job.key}, which is {self.record(job)['state']}"
             # A handler shows that its job still runs, or that it runs again. `compare_lists` looks at these jobs once more.
-            if job.state != "waiting" and self.compared.get(job) == expected:
+            if job.state != "waiting" and self.compared.get(job) == (*expected, job.ended_at):
                 continue
             record = self.record(job)
             if job.key in self.in_broker and job.state == "waiting" and "all" in model.paused:
@@ -208,7 +208,7 @@ class Comparison:
                 yield f"{job.key} is {state} ({record.get('wait')}) in the fleet, and {job.state} ({expected[1]}) in the model"
             inherited = record.get("subject"), record.get("run"), record.get("priority", 0)
             self.expect(f"the subject, run and priority of {job.key}", inherited, (job.subject, job.run, job.priority))
-            self.compared[job] = expected
+            self.compared[job] = *expected, job.ended_at
         yield from self.detailed_differences()
 
     def compare_lists(self) -> None:

@@ -345,7 +345,8 @@ class Model:
         """The wait that stops the group `all`, if one has failed."""
         ends = {name: self._end_of(job, name) if step.state == "waiting" else step.state for name, step in job.steps.items()}
         failed = [name for name in names if ends.get(name) in ("failed", "timed-out")]
-        if len(failed) > 1 or (failed and any(ends.get(name) in (None, "again", "skipped") for name in names)):
+        is_written = all(name in ends and ends[name] not in ("again", "skipped") for name in names)
+        if len(failed) > 1 or (failed and not is_written):
             raise Undecided("one branch fails while the other one begins or fails")
         return next(iter(failed), None)
 
@@ -471,7 +472,7 @@ class Model:
         else:
             return self._end(job, state, code, drops)
         if job.has_ended and job.options.group and job.skips:
-            raise Undecided("no rule gives a job its place in a group that has gone on without it")
+            raise Undecided("its replay joins the end of a group that has gone on without it")
         job.state, job.code, job.must_stop, job.is_parked = "waiting", None, False, False
         job.deadline_at, job.expires_at, job.not_before = None, None, self.now
 

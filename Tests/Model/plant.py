@@ -128,7 +128,7 @@ def hunt(options: argparse.Namespace) -> tuple[dict[str, str | None], set[str]]:
                 break
             try:
                 lanes[0].servers.connection.execute(bug.statement)
-            except psycopg.ProgrammingError:
+            except (psycopg.ProgrammingError, psycopg.DataError, psycopg.NotSupportedError):
                 continue  # What looked like a condition was none.
             finder, is_healthy = try_histories(lanes, bug, known)
             if not is_healthy:
