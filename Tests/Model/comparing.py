@@ -134,6 +134,8 @@ class Comparison:
             self.settle()
         for job in model.jobs.values():
             model.wait_of(job)
+            if job.has_ended or "all" not in model.paused:
+                self.in_broker.discard(job.key)
             if job.state == "running":
                 self.attempts.setdefault(job, Attempt(NoConnection()))
         for run in self.runs():
@@ -193,7 +195,9 @@ class Comparison:
         for connection in self.arrived:
             yield f"a handler runs {connection.hello['job']}, which the model does not allow"
         # Those that have changed come first, because they are what the test waits for.
-        for job in sorted(model.jobs.values(), key=lambda job: self.compared.get(job) == (job.state, model.wait_of(job), job.ended_at)):
+        for job in sorted(
+            model.jobs.values(), key=lambda job: self.compared.get(job) == (job.state, model.wait_of(job), job.ended_at)
+        ):
             expected = job.state, model.wait_of(job)
             if job.state == "running" and (job not in self.attempts or self.attempts[job].connection.has_ended):
                 yield f"no handler runs {job.key}, which is {self.record(job)['state']}"

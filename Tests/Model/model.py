@@ -369,7 +369,9 @@ class Model:
         if name not in job.steps:
             job.steps[name] = Step(kind, "waiting", ended_after=job.steps_begun, branch=branch)
             job.steps[branch].ended_after, job.steps[branch].group = job.steps_begun, name if kind == "first" else None
-            for step in [job.steps[other] for other in names if other != branch]:
+            others = [job.steps[other] for other in names if other != branch]
+            job.awaited = [step for step in job.awaited if kind == "all" or step not in others]
+            for step in others:
                 # A call that has succeeded too has had its effect, so it stays.
                 if step.is_open or (kind == "first" and (step.kind, step.state) != ("call", "succeeded")):
                     self._withdraw(step, name)
@@ -741,7 +743,11 @@ class Model:
                 if not step.has_ended and not (step.group or step.state == "skipped"):
                     return True
                 continue
-            is_left = step.state == "skipped" or (step.group and step not in self._steps_to_reopen(caller, set()).values())
+            is_left = (
+                step.state == "skipped"
+                or step.is_skipped
+                or (step.group and step not in self._steps_to_reopen(caller, set()).values())
+            )
             is_over = (
                 caller.state == "succeeded" or self._is_followed(caller, step) or (heeds_people and self._is_decided(caller))
             )
