@@ -50,7 +50,7 @@ struct Family: Sendable {
             switch outcome {
             case "succeeded": .succeed(output: "7")
             case "discarded": .broken
-            case "cancelled": .cancel(JobFailure(.cancelled, code: "cancelled", message: "cancelled"))
+            case "cancelled": .cancel(JobFailure(.permanent, code: "cancelled", message: "cancelled"))
             default: .suspend
             }
         let tokens = try await ledger.lines("select token::text from gaia.job where key = '\(key)'")
