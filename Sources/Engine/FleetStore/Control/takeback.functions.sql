@@ -115,7 +115,8 @@ begin
     perform gaia.run_again(
         array[locked.subsystem], array[locked.key], false, '{}', 'its cancel was taken back, with the bulk action ' || bulk.id);
     if not gaia.is_unfinished(locked.subsystem, locked.key) then
-        raise exception 'the retry is refused' using errcode = 'TB001';
+        -- The retry was refused. This error rolls back the end that we have just stored, and never leaves this function.
+        raise sqlstate 'TB001';
     end if;
 exception when sqlstate 'TB001' then
     return;
