@@ -180,6 +180,8 @@ extension JSONSchema {
         optional: [
             "after": .array(of: .any(), "What each child waits for, as in a job."), "before": .jobID,
             "always": .boolean(), "on_failure": .boolean(), "enqueued_on": .enqueuedOn,
+            "within": .string(
+                "The innermost step in whose body you enqueue. A retry that keeps that step keeps these jobs."),
         ])
     static let lockRequest = JSONSchema.fenced.adding(
         required: ["name": .string(length: 1...200)], optional: ["use": .useNumber]

@@ -33,6 +33,59 @@ struct CorrectedPlanTests {
         }
     }
 
+    @Test("A step that is kept keeps its children, and the plan says so. To repeat the step withdraws them")
+    func childrenOfSteps() async throws {
+        try await Family.with { (family: Family) async throws -> Void in
+            try await family.send("p")
+            try await family.start("p")
+            try await family.enqueue("p", "a")
+            try await family.enqueue("p", "b")
+            try await family.enqueue("p", "b", within: "notify")
+            try await family.enqueue("p", "c", within: "notify")
+            try await family.record("p", "notify")
+            try await family.enqueue("p", "d", within: "inner")
+            try await family.record("p", "inner", options: #"{"within":"outer"}"#)
+            try await family.record("p", "outer")
+            try await family.enqueue("p", "e", within: "unfinished")
+            try await family.end("p", "discarded")
+            try await family.expect(
+                """
+                select concat_ws(' ', action, job, other) from gaia.retry_plan('test', 'p', '{}', '{inner}')
+                where reason = 'old-payload'
+                """,
+                is: ["leave test/a", "leave test/e", "keep test/b notify", "keep test/c notify", "keep test/d outer"])
+            try await family.correct("p", n: 2)
+            try await family.expect("a withdrawn 1, b held 1, c held 1, d held 1, e withdrawn 1, p ready 2")
+            try await family.run("p", "discarded")
+            try await family.sql(#"select gaia.retry('test', 'p', '{"n":3}', '{notify}')"#)
+            try await family.expect("a withdrawn 1, b withdrawn 1, c withdrawn 1, d held 1, e withdrawn 1, p ready 3")
+            try await family.start("p")
+            try await family.enqueue("p", "c", n: 3, within: "notify")
+            try await family.record("p", "notify")
+            try await family.end("p", "succeeded")
+            try await family.expect("a withdrawn 1, b withdrawn 1, c ready 3, d ready 1, e withdrawn 1, p succeeded 3")
+        }
+    }
+
+    @Test(
+        "After a cancel, a correction brings back the children of a kept step, but not those of a step that was undone")
+    func childrenOfUndoneSteps() async throws {
+        try await Family.with { (family: Family) async throws -> Void in
+            try await family.send("p")
+            try await family.start("p")
+            try await family.enqueue("p", "a", within: "notify")
+            try await family.record("p", "notify")
+            try await family.enqueue("p", "b", within: "book")
+            try await family.record("p", "book", options: #"{"undo":"on-cancel"}"#)
+            try await family.end("p", "cancelled")
+            try await family.start("p")
+            try await family.record("p", "undo:book")
+            try await family.end("p", "cancelled")
+            try await family.correct("p", n: 2)
+            try await family.expect("a held 1, b withdrawn 1, p ready 2")
+        }
+    }
+
     @Test("A retry with the same payload keeps the children")
     func samePayload() async throws {
         try await Family.with { (family: Family) async throws -> Void in

@@ -67,15 +67,26 @@ struct Family: Sendable {
         try await end(key, outcome)
     }
 
-    /// The running job `parent` enqueues a job.
-    func enqueue(_ parent: String, _ key: String, n: Int = 1, after: [String] = [], before: String = "") async throws {
+    /// The running job `parent` enqueues a job, perhaps in the body of a step.
+    func enqueue(
+        _ parent: String, _ key: String, n: Int = 1, after: [String] = [], before: String = "", within step: String = ""
+    ) async throws {
         try await sql(
             """
             select gaia.fan_out(
                 'test', key, token, null, '[{"type":"test.do.v1","key":"\(key)","payload":{"n":\(n)}}]',
-                '\(Self.upstreams(after))', 'test', nullif('\(before)', ''), false)
+                '\(Self.upstreams(after))', 'test', nullif('\(before)', ''), false, the_step => nullif('\(step)', ''))
             from gaia.job where key = '\(parent)'
             """)
+    }
+
+    /// The running job `key` records that a step has succeeded. `options` is JSON.
+    func record(_ key: String, _ step: String, options: String = "{}") async throws {
+        try await expect(
+            """
+            select written.answer from gaia.job, gaia.write_step('test', key, token, 'record', '\(step)', '1', 0, false, '\(options)') written
+            where key = '\(key)'
+            """, is: ["succeeded"])
     }
 
     /// The running job `parent` calls a job in its step 'c', and expects this answer.

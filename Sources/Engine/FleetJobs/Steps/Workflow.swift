@@ -192,6 +192,9 @@ extension JobContext {
     /// Subsystem and key of the running job.
     public var identity: JobIdentity { JobIdentity(subsystem: type.subsystem, key: key) }
 
+    /// The innermost step in whose body the current task is.
+    package var enclosingStep: String? { steps?.place.body?.name }
+
     /// Jobs per transaction, and results per query. Both keep a worker's connections free for its claims.
     private static let (jobsPerWrite, resultsPerRead) = (500, 100)
 
@@ -213,6 +216,7 @@ extension JobContext {
     ///
     /// The jobs start only when this job has succeeded or waits in a step, so no part of a plan runs without the rest. They stay if
     /// this attempt fails. Give them the same keys in every attempt, so that the next attempt adds only those that are missing.
+    /// A retry with another payload withdraws those that have not started, unless it keeps the step in whose body they were enqueued.
     /// While the job winds down, only an undo can enqueue jobs. In the handler itself this does nothing then.
     ///
     /// - Parameters:

@@ -72,6 +72,8 @@ create table gaia.job (
     parent_created_at timestamptz,
     -- True if the parent has enqueued this job, and not in an undo. A retry of the parent with another payload can then withdraw it.
     is_planned boolean not null default false,
+    -- The steps of the parent in whose bodies it was enqueued. While a retry keeps one of them, it keeps this job too.
+    planned_in text[],
     -- True if the parent has named another run for this job. It then stays in that run, whoever needs it: see gaia.can_inherit.
     has_own_run boolean not null default false,
     -- Whose grants apply while the job runs, if `producer` does not say that: see senders.functions.sql.

@@ -77,6 +77,7 @@ begin
             new.parent_subsystem := null;
             new.parent_key := null;
             new.parent_created_at := null;
+            new.planned_in := null;
             -- A group's name often contains the person's id, so clear it. The backlog keeps the name until the job has left its group.
             new.group_name := null;
             new.group_skips := false;

@@ -2,6 +2,8 @@
 --
 -- For example, a handler enqueues mails to a wrong list, and fails. The corrected retry cancels these mails with the code 'withdrawn'.
 -- If the new attempt enqueues one of their keys again, a new job replaces the withdrawn one: see gaia.make_room.
+--
+-- The children of a step that the retry keeps are not withdrawn. That step does not run again, so nothing would enqueue them again.
 
 -- Whether a clean-up job has something to clean up: its parent has released it, and a job upstream of it has started.
 create or replace function gaia.has_work_to_clean(cleanup gaia.job, parent gaia.job) returns boolean
@@ -17,9 +19,20 @@ language sql stable as $$
     select exists (select from earlier, gaia.job_by_key(earlier.subsystem, earlier.key) job where not gaia.has_never_run(job))
 $$;
 
--- Returns what a correction of `parent` does with one of its children: 'withdraw', 'hold', or null for nothing. We hold a clean-up job
--- that has work to do, until the new attempt has enqueued the rest of what it must wait for.
-create or replace function gaia.fate_of_child(child gaia.job, parent gaia.job) returns text
+-- Returns a step that has enqueued `child`, has succeeded, and does not run again, or null. It can be a step around the one that has
+-- enqueued the child. `reopened` names the steps that the retry runs again.
+create or replace function gaia.keeping_step(child gaia.job, reopened text[]) returns text
+language sql stable as $$
+    select kept.name
+    from unnest(child.planned_in) given (name), gaia.step_by_name(child.parent_subsystem, child.parent_key, given.name) step,
+        lateral (select step.* union all select * from gaia.enclosing_steps(step)) kept
+    where gaia.is_done(kept) and kept.name <> all (reopened)
+    order by kept.number limit 1
+$$;
+
+-- Returns what a correction of `parent` does with one of its children: 'withdraw', 'hold', 'keep' (with its step), or null for nothing.
+-- We hold a clean-up job that has work to do, until the new attempt has enqueued the rest of what it must wait for.
+create or replace function gaia.fate_of_child(child gaia.job, parent gaia.job, reopened text[]) returns text
 language plpgsql stable as $$
 begin
     return case
@@ -32,13 +45,15 @@ begin
         when child.debounce is not null
             and exists (select from gaia.backlog where subsystem = child.subsystem and replaced_by = child.key offset 0) then null
         when child.is_cleanup and child.finished_at is null and gaia.has_work_to_clean(child, parent) then 'hold'
+        when child.planned_in is not null and gaia.keeping_step(child, reopened) is not null then 'keep'
         else 'withdraw' end;
 end $$;
 
--- Withdraws the children of a locked job that is about to run again with another payload.
-create or replace function gaia.withdraw_children(parent gaia.job) returns void
+-- Withdraws the children of a locked job that is about to run again with another payload. `repeat` names the steps to repeat.
+create or replace function gaia.withdraw_children(parent gaia.job, repeat text[]) returns void
 language plpgsql set enable_seqscan = off set jit = off as $$
 declare
+    reopened constant pg_catalog.text[] := array(select name from gaia.steps_to_reopen(parent, repeat));
     child gaia.job;
     fate pg_catalog.text;
 begin
@@ -46,7 +61,7 @@ begin
     perform from (select subsystem, key from gaia.children_of(parent) job where gaia.has_never_run(job) order by subsystem, key) listed,
         lateral (select from gaia.job where subsystem = listed.subsystem and key = listed.key for no key update) locked;
     for child in select * from gaia.children_of(parent) order by subsystem, key loop
-        fate := gaia.fate_of_child(child, parent);
+        fate := gaia.fate_of_child(child, parent, reopened);
         if fate = 'hold' then
             insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, plan_token, acyclic)
             values (child.subsystem, child.key, parent.subsystem, parent.key, true, parent.token + 1, true)
@@ -83,7 +98,7 @@ declare
           and exists (select from gaia.children_of(job)));
 begin
     if corrected <> '{}' then
-        perform gaia.withdraw_children(job)
+        perform gaia.withdraw_children(job, gaia.steps_to_repeat(job, subsystems, keys, is_named, repeat))
         from gaia.judge_retry(subsystems, keys, is_named, repeat, null) judged, gaia.job_by_key(judged.subsystem, judged.key) job
         where judged.reason is null and judged.subsystem || '/' || judged.key = any (corrected);
     end if;

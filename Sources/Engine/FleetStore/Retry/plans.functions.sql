@@ -45,6 +45,7 @@ declare
     judged record;
     line gaia.retry_line;
     withdrawn text[] := '{}';
+    reopened text[];
 begin
     select * into stored from gaia.job where subsystem = the_subsystem and key = the_key;
     repeat := coalesce(repeat, '{}');
@@ -54,9 +55,10 @@ begin
         from gaia.judge_retry(array[the_subsystem], array[the_key], true, repeat, null) order by is_named desc, subsystem, key
     loop
         if judged.is_named and judged.reason is null and not gaia.is_same_json(coalesce(the_payload, stored.payload), stored.payload) then
+            reopened := array(select name from gaia.steps_to_reopen(stored, repeat));
             withdrawn := array(
                 select subsystem || '/' || key from gaia.children_of(stored) child
-                where gaia.fate_of_child(child, stored) = 'withdraw' order by subsystem, key);
+                where gaia.fate_of_child(child, stored, reopened) = 'withdraw' order by subsystem, key);
         end if;
         continue when judged.job = any (withdrawn);
         if judged.is_named and judged.reason is null and gaia.overlapping_job(stored.run) is not null then
@@ -90,6 +92,9 @@ begin
         end if;
     end loop;
     return query select unnest(withdrawn), null::text, 'leave', 'old-payload', null::text;
+    return query
+    select subsystem || '/' || key, null::text, 'keep', 'old-payload', gaia.keeping_step(child, reopened) from gaia.children_of(stored) child
+    where reopened is not null and gaia.fate_of_child(child, stored, reopened) = 'keep' order by subsystem, key;
 end $$;
 
 -- Previews what gaia.retry_run would do with each job of a run, and changes nothing.

@@ -1,6 +1,17 @@
 -- What a retry does with the steps of a job: which of them run again, and which get new idempotency keys. See rules 1 and 2 of
 -- docs/guarantees.md.
 
+-- Returns the steps of one job that an operator has asked to repeat. The other arguments are those of gaia.run_again: `repeat` names either
+-- steps of the first job, or whole jobs.
+create or replace function gaia.steps_to_repeat(job gaia.job, subsystems text[], keys text[], is_named boolean, repeat text[])
+returns text[]
+language sql stable as $$
+    select case
+        when not is_named and job.subsystem || '/' || job.key = any (repeat) then
+            array(select name from gaia.steps_of(job.subsystem, job.key))
+        when (job.subsystem, job.key) = (subsystems[1], keys[1]) then repeat else '{}' end
+$$;
+
 -- Lists the steps that a retry of a job runs again. `repeat` lists those that the operator has named.
 create or replace function gaia.steps_to_reopen(job gaia.job, repeat text[]) returns setof gaia.step
 language sql stable as $$

@@ -232,7 +232,6 @@ declare
     corrected pg_catalog.text[];
     late pg_catalog.record;
     locked gaia.job;
-    is_repeated boolean;
 begin
     perform gaia.withdraw_old_plans(subsystems, keys, is_named, repeat, payloads) where payloads is not null;
     perform gaia.hold_schedules(array(
@@ -263,11 +262,9 @@ begin
     for locked in
         select job.* from unnest(chosen.subsystems, chosen.keys) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
     loop
-        is_repeated := locked.subsystem || '/' || locked.key = any (repeated_jobs);
         if locked.steps > 0 then
-            perform gaia.reopen_steps(locked, case
-                when is_repeated then array(select name from gaia.steps_of(locked.subsystem, locked.key))
-                when (locked.subsystem, locked.key) = (subsystems[1], keys[1]) then repeat else '{}' end,
+            perform gaia.reopen_steps(
+                locked, gaia.steps_to_repeat(locked, subsystems, keys, is_named, repeat),
                 locked.subsystem || '/' || locked.key = any (corrected));
         end if;
         delete from gaia.discarded_job where subsystem = locked.subsystem and key = locked.key;

@@ -30,7 +30,9 @@ package final class EnqueuedJobs: JobWorkflows {
         _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, onFailure: Bool,
         by attempt: JobContext
     ) async throws {
-        let call = EnqueueCall(jobs, after: after, before: next, always: always, onFailure: onFailure, by: attempt)
+        let call = EnqueueCall(
+            jobs, after: after, before: next, always: always, onFailure: onFailure, by: attempt,
+            within: attempt.enclosingStep)
         try await relyingOnJobs { _ in
             try await ledger.inTurn { [self] in
                 let current = try await ledger.enqueue(call, on: server)

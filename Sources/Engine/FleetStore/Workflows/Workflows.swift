@@ -125,9 +125,10 @@ package struct EnqueueCall: Sendable {
     /// About how much memory it needs.
     let bytes: Int
 
+    /// - Parameter step: the innermost step in whose body the attempt enqueues the jobs.
     package init(
         _ jobs: [JobDocument], after: [Upstream], before next: JobIdentity?, always: Bool, onFailure: Bool,
-        by attempt: JobContext
+        by attempt: JobContext, within step: String?
     ) {
         let documents = "[\(jobs.map { $0.line(hasKey: true, hasSender: true) }.joined(separator: ","))]"
         let upstream = after.document
@@ -136,7 +137,7 @@ package struct EnqueueCall: Sendable {
         query = SQL.fanOut(
             subsystem: attempt.type.subsystem, key: attempt.key, token: attempt.token, traceparent: attempt.traceparent,
             jobs: documents, after: upstream, nextSubsystem: next?.subsystem, nextKey: next?.key, always: always,
-            onFailure: onFailure)
+            onFailure: onFailure, step: step)
     }
 }
 

@@ -269,6 +269,7 @@ end $$;
 -- Enqueues `jobs`, a JSON list, for the running parent job `the_key`. If `next_key` names a follow-up job, that job waits for them too.
 -- A new job without a subject gets its parent's, so that they are erased together. One without a run joins its parent's, unless debounced.
 -- The new jobs wait until the parent succeeds or waits in a step. With `is_call`, or if the parent is undoing its steps, they do not.
+-- `the_step` names the innermost step in whose body the parent enqueues them, if there is one.
 -- Returns
 -- - 'enqueued';
 -- - 'fenced': the attempt no longer owns its job;
@@ -276,7 +277,8 @@ end $$;
 -- - 'not-waiting': `next` does not wait for the attempt's job, so nothing keeps it from running before these jobs.
 create or replace function gaia.fan_out(
     the_subsystem text, the_key text, the_token bigint, the_traceparent text, jobs jsonb, after jsonb,
-    next_subsystem text, next_key text, is_always boolean, is_on_failure boolean default false, is_call boolean default false
+    next_subsystem text, next_key text, is_always boolean, is_on_failure boolean default false, is_call boolean default false,
+    the_step text default null
 ) returns text
 language plpgsql as $$
 declare
@@ -338,6 +340,7 @@ begin
             set parent_subsystem = the_subsystem, parent_key = the_key, parent_created_at = parent.created_at,
                 producer = the_subsystem || '/' || the_key, traceparent = the_traceparent, sender = child ->> 'sender',
                 is_child = fan_out.is_call, is_planned = is_held, has_own_run = run is not null and run is distinct from parent.run,
+                planned_in = case when is_held and the_step is not null then array[the_step] end,
                 is_cleanup = is_cleanup or (parent.is_cleanup or parent.is_undoing) and run is not distinct from parent.run
             where subsystem = child_subsystem and key = child ->> 'key';
             if is_held then
@@ -349,6 +352,12 @@ begin
             if is_replacement then
                 perform gaia.recall_dependents(child_subsystem, child ->> 'key');
             end if;
+        elsif the_step is not null then
+            -- Other code of the parent may have enqueued the child before. This step now relies on it too.
+            update gaia.job set planned_in = planned_in || the_step
+            where subsystem = child_subsystem and key = child ->> 'key' and is_planned and gaia.has_never_run(job)
+              and (parent_subsystem, parent_key, parent_created_at) = (the_subsystem, the_key, parent.created_at)
+              and the_step <> all (coalesce(planned_in, '{}'));
         end if;
     end loop;
     if next_key is not null and not gaia.add_dependencies(next_subsystem, next_key, children, is_by_parent => true) then

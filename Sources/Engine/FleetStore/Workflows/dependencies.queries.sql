@@ -38,11 +38,12 @@ delete from gaia.job using doubtful where is_added and job.subsystem = doubtful.
 returning job.subsystem, job.key;
 
 -- name: fanOut :one
--- null: @traceparent, @next_subsystem, @next_key
+-- null: @traceparent, @next_subsystem, @next_key, @step
 -- An attempt enqueues @jobs, which wait for @after. If @next_key is given, that job waits for them.
 select gaia.fan_out(
     the_subsystem => @subsystem, the_key => @key, the_token => @token, the_traceparent => @traceparent, jobs => @jobs::jsonb,
-    after => @after::jsonb, next_subsystem => @next_subsystem, next_key => @next_key, is_always => @always, is_on_failure => @on_failure);
+    after => @after::jsonb, next_subsystem => @next_subsystem, next_key => @next_key, is_always => @always, is_on_failure => @on_failure,
+    the_step => @step);
 
 -- name: upstreamResults :many
 -- null: state, output, code, message

@@ -158,7 +158,8 @@ final class ContextAPI: Sendable {
         let (body, caller) = (request.body, request.call.caller)
         let (ledger, known) = (LedgerWorkflows(store: web.store), try body.enqueuedOn())
         if let known, body.json("jobs")?.elements?.isEmpty == true {
-            if let option = ["after", "before", "always", "on_failure"].first(where: { body.json($0) != nil }) {
+            if let option = ["after", "before", "always", "on_failure", "within"].first(where: { body.json($0) != nil })
+            {
                 throw InvalidJobDocument("'\(option)' needs at least one job in 'jobs'")
             }
             try await ledger.require(server: known)
@@ -181,6 +182,8 @@ final class ContextAPI: Sendable {
                     + #"in 'after', write {"job": "SUBSYSTEM/KEY", "on_failure": true}"#)
         }
         let after = try body.json("after").map { try Upstream.list(compact: $0.text[...].utf8) } ?? []
+        let step = try body.string("within")
+        if let step, let flaw = StepLimit.flaw(inName: step) { throw InvalidJobDocument("'within': \(flaw)") }
         try web.unfinished.requireRoom(for: caller)
         let children = try await web.admit(
             given.map { try child($0, after: after) }, from: caller, parent: request.parent)
@@ -191,7 +194,7 @@ final class ContextAPI: Sendable {
         }
         let call = EnqueueCall(
             children.map { JobDocument(job: $0.job, payload: $0.payload, delay: nil) }, after: after, before: next,
-            always: always, onFailure: onFailure, by: request.job)
+            always: always, onFailure: onFailure, by: request.job, within: step)
         let server = try await ledger.enqueue(call, on: known)
         for child in children { web.unfinished.add(child, for: caller) }
         return Self.enqueued(children.map(\.job.identity), on: server)

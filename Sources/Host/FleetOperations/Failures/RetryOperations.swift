@@ -66,6 +66,11 @@ extension RetryPlan.Line {
             text = "Repeats: \(what), \(each)with this risk: \(Self.risk(of: line, other: other)).\(keys)"
         case .keep where reason == "clean-up":
             text = "Keeps: \(what) for clean-up. A clean-up job runs again only if you name it to repeat."
+        case .keep where reason == "old-payload":
+            let step = other.map { "the step '\($0)'" } ?? "a step"
+            text =
+                "Keeps: \(what) that \(step) has enqueued with the old payload. Such a job still runs, unchanged. "
+                + "To withdraw it, name its step to repeat."
         case .keep: text = "Keeps: \(what). What has succeeded does not run again."
         case .leave where reason == "old-payload":
             text =

@@ -170,9 +170,12 @@ class PlainJob(JobFacts):
         They start only when this job has succeeded or waits in a step.
         `before` names a job that waits for this one, and must wait for the children too.
         """
-        if self._steps.undo_reason is not None and self._steps.branches.here().step is None:
+        step = self._steps.branches.here().step
+        if self._steps.undo_reason is not None and step is None:
             return [job.id for job in jobs]  # This replay only looks for undos.
         order: dict[str, Any] = {"after": list(after)} if after else {}
+        if step is not None and self._steps.undo_reason is None:
+            order["within"] = step  # A retry that keeps the step keeps these children, even with another payload.
         if before is not None:
             order |= {"job": before} if isinstance(before, str) else before
             order["before"] = order.pop("job")
