@@ -144,7 +144,7 @@ extension JobCommand {
             switch CancelAnswer(rawValue: try await loaded.perform(CancelJob(identity, reason: reason)).outcome) {
             case .requested:
                 Terminal.print(
-                    "\(identity) ends when its handler and its children have stopped, and its steps are undone; see: \(shell: "gaia job explain \(identity)")"
+                    "\(identity) is being cancelled, and ends when its handler and its children have stopped and any undos have run; see: \(shell: "gaia job explain \(identity)")"
                 )
             case .noted:
                 Terminal.print("\(identity) is not in the ledger yet; it will be cancelled when it is delivered")

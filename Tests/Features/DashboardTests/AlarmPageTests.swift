@@ -105,7 +105,7 @@ struct AlarmPageTests {
             try await eventually("the job to wait") { try await web.fleet.job("k")?.wait == "sleeping" }
             try await Visitor.use(web.url) { visitor in
                 try await visitor.open("/job?id=test/k", showing: "has an undo")
-                try await visitor.act("Cancel job", "its steps are undone")
+                try await visitor.act("Cancel job", "any undos have run")
                 try await eventually("the undo to fail") { try await web.fleet.job("k")?.state == "indeterminate" }
                 try await visitor.open("/", showing: "the undo of its step 'charge' has failed")
                 try await visitor.open("/job?id=test/k", showing: "It cannot finish winding down")

@@ -72,7 +72,7 @@ struct UndoCommandTests {
             try await fleet.enqueue([try Job(Work(), key: "k")])
             try await wait(fleet, "k", "awaiting-signal")
             try await gaia(fleet, "job steps k", saying: "has an undo")
-            try await gaia(fleet, "job cancel k", saying: "its steps are undone")
+            try await gaia(fleet, "job cancel k", saying: "any undos have run")
             try await wait(fleet, "k", "indeterminate")
             try await gaia(fleet, "status", saying: "test/k cannot undo its steps")
             try await gaia(fleet, "job steps k", saying: "step 'undo:charge' failed", "bank.closed", "withdrawn")

@@ -242,7 +242,7 @@ package struct CancelJob: ChangingOperation {
 
     package func outcome(of answer: Answer) -> String? {
         answer.outcome == CancelAnswer.requested.rawValue
-            ? "The job ends when its handler and its children have stopped, and its steps are undone."
+            ? "The job is being cancelled. It ends when its handler and its children have stopped, and any undos have run."
             : "The job was cancelled."
     }
 
