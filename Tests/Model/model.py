@@ -263,7 +263,7 @@ class Model:
         if step and step.state == "waiting":
             return self._ask(job, name)
         group = options.group if not child else child.options.group if child.state != "succeeded" else None
-        callers = reach([job], lambda one: [caller for caller, _ in self._calls_of(one, "waiting")])
+        callers = reach([job], self._waiting_callers)
         if options.debounce or (group and any(caller.options.group == group for caller in callers)):
             return "step.invalid"
         if not child:
@@ -884,6 +884,11 @@ class Model:
         callers = [one for one in callers if one.state not in FINAL and (not one.ending or UNDO in child.key)]
         needs = {job: [(need.key, need.kind) for need in self._open_needs(job)] for job in self._dependents(child)}
         return [job for job in self.jobs.values() if job in callers or (child.key, "success") in needs.get(job, [])]
+
+    def _waiting_callers(self, child: Job) -> list[Job]:
+        """A caller that stops its child still waits for it."""
+        calls = self._calls_of(child)
+        return [job for job, step in calls if step.state == "waiting" or (step.is_stopping and not job.has_ended)]
 
     def _is_abandoned(self, child: Job) -> bool:
         return child.is_child and child.state not in FINAL and not self._needers(child)

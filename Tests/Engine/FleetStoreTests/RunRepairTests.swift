@@ -178,6 +178,48 @@ struct RunRepairTests {
         }
     }
 
+    @Test(
+        "A job whose replay has begun goes on winding down when the cancel is taken back, because an undo may have run")
+    func interruptedUndo() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            for key in ["k", "l"] {
+                try await f.begin(key)
+                try await f.charge(key, "charge")
+                try await f.write(key, "sleep", "nap", "waiting")
+                try await f.end(key, "waiting")
+            }
+            let cancel = try await f.ledger.act(.cancel, on: JobFilter(type: "test"))
+            try await f.ledger.followAll()
+            try await f.start("k")
+            try await f.throwError("k", "retrying", "timeout")
+            let id = try await f.ledger.store.addTakeBack(of: cancel, by: "ada", within: testTimeout)
+            #expect(try await f.ledger.store.startBulkAction(id, by: "ada"))
+            try await f.ledger.advanceAll()
+            try await f.expect("select key from gaia.job where ends_as is not null", is: ["k"])
+            try await f.undo("k", "charge")
+            try await f.ledger.advanceAll()
+            #expect(try await f.ledger.store.bulkAction(id)?.examples == ["undone": ["test/k"]])
+            try await f.expect("k cancelled 1, l ready 1")
+        }
+    }
+
+    @Test("A caller that stops its child asks again when a bulk cancel of that child is taken back")
+    func childTakenBack() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("p")
+            try await f.wait("p", for: "c")
+            try await f.start("c")
+            let cancel = try await f.ledger.act(.cancel, on: JobFilter(key: "c"))
+            try await f.sql("select gaia.cancel('test', 'p')")
+            let id = try await f.ledger.store.addTakeBack(of: cancel, by: "ada", within: testTimeout)
+            #expect(try await f.ledger.store.startBulkAction(id, by: "ada"))
+            try await f.ledger.advanceAll()
+            try await f.write("c", "sleep", "nap", "waiting")
+            try await f.end("c", "waiting")
+            try await f.expect("c cancelled 2, p cancelled 1")
+        }
+    }
+
     @Test("A woken job is due and keeps its wait, and a bulk retry takes it when a deploy has stopped it")
     func wake() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in

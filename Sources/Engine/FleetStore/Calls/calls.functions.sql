@@ -20,7 +20,8 @@ begin
 end $$;
 
 -- Whether a called child can still have an effect although no job waits for it any more. An indeterminate child can, because an operator
--- may let it go on. For the same reason, an indeterminate caller still waits.
+-- may let it go on. For the same reason, an indeterminate caller still waits. A caller whose end is decided waits only for its undos, even
+-- if the leader has not withdrawn its other calls yet.
 create or replace function gaia.is_abandoned(the_subsystem text, the_key text) returns boolean
 language plpgsql stable as $$
 begin
@@ -29,7 +30,8 @@ begin
             where subsystem = the_subsystem and key = the_key and is_child and state not in ('succeeded', 'discarded', 'cancelled'))
         and not exists (
             select from gaia.calls_of(the_subsystem, the_key) step, gaia.job_by_key(step.subsystem, step.key) caller
-            where step.state in ('waiting', 'again') and caller.state not in ('succeeded', 'discarded', 'cancelled'))
+            where step.state in ('waiting', 'again') and caller.state not in ('succeeded', 'discarded', 'cancelled')
+              and (caller.ends_as is null or starts_with(step.name, 'undo:')))
         and not gaia.has_open_dependents(the_subsystem, the_key);
 end $$;
 
@@ -43,6 +45,15 @@ language sql stable as $$
         else 'no longer waits for it' end)
 $$;
 
+-- Asks the leader to look at a job again, because some of its children are left. If we have reached none of them, they are locked, perhaps
+-- for a long time. Then this wake does not count as progress, so the leader pauses before it tries again: see gaia.follow_wakes.
+create or replace function gaia.wake_for_children(caller gaia.job, has_progressed boolean) returns void
+language plpgsql as $$
+begin
+    perform gaia.wake_later(caller.subsystem, caller.key);
+    perform set_config('gaia.is_held_up', 'on', true) where not has_progressed;
+end $$;
+
 -- Cancels the children that a locked job no longer waits for. We spare children that another job needs too. If a child succeeds after all,
 -- we record its result, so that its undo applies. Returns true if the job must still wait for a child to end.
 create or replace function gaia.stop_children(caller gaia.job) returns boolean
@@ -52,6 +63,8 @@ declare
     room integer := 50;
     child pg_catalog.record;
     must_wait boolean := false;
+    has_progressed boolean := false;
+    has_left_some boolean := false;
 begin
     for child in
         -- `is_asked`: we can only wait for the child. It runs although it was asked to stop, it is ending, or it needs an operator.
@@ -68,11 +81,12 @@ begin
             -- Another job may have called the child just before we locked it, so check again that nobody needs it.
             if not found or not gaia.is_abandoned(child.subsystem, child.key)
                 or not gaia.cancel_at_once(child.subsystem, child.key, gaia.why_stopped(caller)) then
-                perform gaia.wake_later(caller.subsystem, caller.key);
+                has_left_some := true;
                 must_wait := true;
                 exit when room = 0;
                 continue;
             end if;
+            has_progressed := true;
         end if;
         if caller.state not in ('succeeded', 'discarded', 'cancelled') and gaia.is_abandoned(child.subsystem, child.key) then
             -- The child is still stopping. Its end wakes this job again.
@@ -85,6 +99,7 @@ begin
           and exists (select from gaia.job_by_key(child.subsystem, child.key) job where job.state = 'succeeded');
         perform gaia.end_waits(caller, child.name) where found;
     end loop;
+    perform gaia.wake_for_children(caller, has_progressed) where has_left_some;
     return must_wait;
 end $$;
 
@@ -173,12 +188,13 @@ begin
     -- Find the group that the child would run in. An existing child keeps its own group, whatever this call asks for.
     child_group := case when not found then child ->> 'group'
                         when existing.state <> 'succeeded' then existing.group_name end;
-    -- Collect the chain of callers: this job, the jobs that have called it and wait for it, their callers, and so on.
+    -- Collect the chain of callers: this job, the jobs that have called it and wait for it, their callers, and so on. A caller that
+    -- stops its child still waits for it, and so for the calls of that child's undos.
     with recursive chain (subsystem, key, depth) as (
         select caller.subsystem, caller.key, 1
         union
         select step.subsystem, step.key, depth + 1 from chain, gaia.calls_of(chain.subsystem, chain.key) step
-        where step.state = 'waiting' and depth <= depth_max
+        where (step.state = 'waiting' or step.is_stopping and gaia.is_unfinished(step.subsystem, step.key)) and depth <= depth_max
     )
     select max(depth) as depth,
         bool_or((subsystem, key) = (child_subsystem, child_key)

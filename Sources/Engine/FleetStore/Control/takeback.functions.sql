@@ -84,6 +84,8 @@ begin
         return;
     elsif locked.finished_at is null and locked.ends_as is null then
         delete from gaia.cancellation where subsystem = counted.subsystem and key = counted.key;
+        -- A caller that stops this job has relied on that request. It must ask again, or it would wait for a job that goes on.
+        perform gaia.wake_later(subsystem, key) from gaia.calls_of(counted.subsystem, counted.key) where is_stopping;
     else
         update gaia.cancellation set is_decision = false where subsystem = counted.subsystem and key = counted.key;
     end if;
@@ -96,7 +98,7 @@ language sql stable as $$
     select job.finished_at is null and (job.ends_as is not null or job.state = 'running' and job.claimed_at <= lifted_at)
 $$;
 
--- Lets a job go on that was to wind down, if it has undone nothing, and neither it nor a child that it stops is running. We end it
+-- Lets a job go on that was to wind down, if its replay has not begun, and no child that it stops is unfinished. We end it
 -- without its undos and retry it. If the retry is refused, we change nothing, because the undos must then run.
 create or replace function gaia.take_back_ending(bulk gaia.bulk_action, counted gaia.bulk_job) returns void
 language plpgsql as $$
@@ -105,6 +107,8 @@ declare
 begin
     select * into locked from gaia.job
     where subsystem = counted.subsystem and key = counted.key and ends_as = 'cancelled' and finished_at is null and state <> 'running'
+      -- A repeatable undo has no row until it ends. So a replay that was interrupted may have refunded, and left no trace.
+      and claimed_at <= (ending_error ->> 'at')::timestamptz
     for no key update skip locked;
     if not found or gaia.take_back_objection(bulk, locked) is not null or exists (
         select from gaia.steps_of(locked.subsystem, locked.key) step

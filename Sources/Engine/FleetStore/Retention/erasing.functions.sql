@@ -3,10 +3,13 @@
 -- An id is first added to gaia.erased_person. From then on gaia.screen_job removes that person from every job that is written.
 -- So erasing a stored job means writing it again, and a job that was still in a queue is erased when it arrives.
 
--- Blanks the messages of errors. It also removes the names of their steps, because a handler can build these from a person's id.
+-- Blanks the message of an error. It also removes the name of its step, because a handler can build that from a person's id.
+create or replace function gaia.without_message(error jsonb) returns jsonb
+language sql immutable as $$ select error - 'step' || '{"message": "(erased)"}' $$;
+
 create or replace function gaia.without_messages(errors jsonb) returns jsonb
 language sql immutable as $$
-    select coalesce(jsonb_agg(error - 'step' || '{"message": "(erased)"}' order by number), '[]')
+    select coalesce(jsonb_agg(gaia.without_message(error) order by number), '[]')
     from jsonb_array_elements(errors) with ordinality as entry (error, number)
 $$;
 
@@ -18,6 +21,7 @@ begin
     new.output := case when new.output is not null then 'null' end;
     new.progress := new.progress - 'note';
     new.errors := gaia.without_messages(new.errors);
+    new.ending_error := gaia.without_message(new.ending_error);
     return new;
 end $$;
 create or replace trigger job_attempt before update of output, progress on gaia.job
@@ -66,7 +70,7 @@ begin
         new.output := case when new.output is not null then 'null' end;
         new.progress := null;
         new.errors := gaia.without_messages(new.errors);
-        new.ending_error := new.ending_error || '{"message": "(erased)"}';
+        new.ending_error := gaia.without_message(new.ending_error);
         -- A request to cancel the job can have come before the job, and its reason can name the person.
         if tg_op = 'INSERT' then
             update gaia.cancellation set reason = '(erased)' where subsystem = new.subsystem and key = new.key;

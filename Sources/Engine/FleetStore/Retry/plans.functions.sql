@@ -93,7 +93,8 @@ begin
     end loop;
     return query select unnest(withdrawn), null::text, 'leave', 'old-payload', null::text;
     return query
-    select subsystem || '/' || key, null::text, 'keep', 'old-payload', gaia.keeping_step(child, reopened) from gaia.children_of(stored) child
+    select subsystem || '/' || key, null::text, 'keep', 'old-payload', gaia.keeping_step(child, reopened)
+    from gaia.children_of(stored) child
     where reopened is not null and gaia.fate_of_child(child, stored, reopened) = 'keep' order by subsystem, key;
 end $$;
 

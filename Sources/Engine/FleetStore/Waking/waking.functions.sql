@@ -112,6 +112,7 @@ begin
                 select distinct woken.subsystem, woken.key, * from unnest(woken.subsystems, woken.keys);
                 continue;
             end if;
+            perform set_config('gaia.is_held_up', 'off', true);
             if woken.is_for_steps then
                 perform gaia.wake_job(woken.subsystem, woken.key);
             end if;
@@ -120,7 +121,8 @@ begin
                 -- are not held up. The leader's periodic review does the larger searches.
                 perform gaia.settle_dependencies(woken.subsystem, woken.key, woken.subsystems, woken.keys, 2000);
             end if;
-            followed := followed + woken.rows;
+            -- A job whose children are locked has queued itself again: see gaia.wake_for_children.
+            followed := followed + case current_setting('gaia.is_held_up') when 'on' then 0 else woken.rows end;
         exception when others then
             failure := format('%s/%s cannot continue: %s', woken.subsystem, woken.key, sqlerrm);
             insert into gaia.wake (subsystem, key, upstream_subsystem, upstream_key)

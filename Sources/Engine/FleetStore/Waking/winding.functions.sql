@@ -14,6 +14,7 @@ language plpgsql as $$
 declare
     its_call gaia.step;
     has_children boolean := false;
+    has_progressed boolean := false;
 begin
     for its_call in select * from gaia.calls_to_give_up(caller) limit 50 loop
         has_children := true;
@@ -21,13 +22,14 @@ begin
         where subsystem = its_call.child_subsystem and key = its_call.child_key and state = 'discarded' and not is_dropped
         for no key update skip locked;
         continue when not found;
+        has_progressed := true;
         -- The child ends as cancelled and not as dropped, so that a retry of its caller can run it again.
         perform gaia.end_job(its_call.child_subsystem, its_call.child_key, 'cancelled', gaia.new_error(
             'cancelled', 'cancelled', gaia.why_stopped(caller)));
         update gaia.step set is_stopping = true where key = caller.key and subsystem = caller.subsystem and name = its_call.name;
     end loop;
     -- We may have skipped some children, so look again.
-    perform gaia.wake_later(caller.subsystem, caller.key) where has_children;
+    perform gaia.wake_for_children(caller, has_progressed) where has_children;
     return has_children;
 end $$;
 

@@ -411,12 +411,15 @@ begin
     where (subsystem, key, upstream_subsystem, upstream_key) = (the_subsystem, the_key, its_subsystem, its_key);
 end $$;
 
--- Returns the jobs that an unfinished job waits for: its dependencies, the children it has called, and the first job of its group.
+-- Returns the jobs that an unfinished job waits for: its dependencies, the children it has called or stops, and the first job of its group.
 create or replace function gaia.awaited_jobs(the_subsystem text, the_key text) returns table (subsystem text, key text)
 language sql stable as $$
     select upstream_subsystem, upstream_key from gaia.open_dependency where subsystem = the_subsystem and key = the_key
     union all
     select child_subsystem, child_key from gaia.awaited_steps(the_subsystem, the_key) where kind = 'call'
+    union all
+    select child_subsystem, child_key from gaia.steps_of(the_subsystem, the_key)
+    where is_stopping and gaia.is_unfinished(the_subsystem, the_key)
     union all
     select the_subsystem, gaia.group_head(the_subsystem, group_name) from gaia.job
     where subsystem = the_subsystem and key = the_key and finished_at is null and group_name is not null
@@ -444,6 +447,8 @@ begin
         where subsystem = the_subsystem and group_name > the_group and state in ('new', 'behind');
         head := gaia.group_head(the_subsystem, the_group);
         continue when not exists (select from gaia.job where subsystem = the_subsystem and key = head and state = 'scheduled');
+        -- To discard a job that stops its children would not help, because it would still wait for them.
+        continue when exists (select from gaia.steps_of(the_subsystem, head) where is_stopping);
         with recursive awaited (subsystem, key, waiter) as (
             select *, null::text from gaia.awaited_jobs(the_subsystem, head)
             union
