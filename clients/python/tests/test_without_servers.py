@@ -22,6 +22,7 @@ from rig import PATIENCE, ROOT
 
 import gaia_fleet
 from gaia_fleet import Fleet, FleetError, Job, JobError, PlainJob, StepError, Upstream, testing, values
+from gaia_fleet.attempt import Attempt
 from gaia_fleet.enqueued import BYTES_MAX, EnqueuedJobs
 from gaia_fleet.fleet import set_schedule
 
@@ -209,6 +210,27 @@ def test_an_upstream_job_gives_its_output_as_a_type() -> None:
     for job in (Upstream("shop/a", "succeeded", {}), Upstream("shop/a", "discarded")):
         with pytest.raises(StepError, match="shop/a has"):
             job.output_as(Order)
+
+
+def test_an_enqueue_names_the_innermost_step_around_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A corrected retry keeps the children of the steps that it keeps, so the fleet must know those steps."""
+    enqueue = Mock()
+    monkeypatch.setattr(Attempt, "enqueue", enqueue)
+
+    @Fleet().job("shop.notify.v1")
+    async def notify(params: dict[str, Any], job: Job) -> None:
+        async def send(key: str) -> None:
+            await job.enqueue([handlers.echo.new({}, key=key)])
+
+        async def outer() -> None:
+            await job.step("inner", send, "a")
+            await send("b")
+
+        await job.step("outer", outer)
+        await send("c")
+
+    assert testing.run(notify, {}).state == "succeeded"
+    assert [call.args[0].get("within") for call in enqueue.call_args_list] == ["inner", "outer", None]
 
 
 def test_the_runner_has_children_upstream_jobs_and_a_recording() -> None:
