@@ -218,6 +218,7 @@ extension JSONSchema {
                 optional: ["cause": .any("The child's error and `state`."), "kind": .string()]),
             "job": .jobID.described("The child of a call."),
             "next": .string("If the attempt must end: what to do, for people."),
+            "cancel": .string("Why the job is cancelled. Begin no further step, and `release` the job."),
         ]
     ).named("StepResult")
 

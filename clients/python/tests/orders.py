@@ -107,6 +107,17 @@ def order_plain(params: Params, job: PlainJob) -> None:
     job.step("ship", effect, "ship")
 
 
+@fleet.job(f"{SUBSYSTEM}.regret.v1")
+def regret(params: Params, job: PlainJob) -> None:
+    job.step_at_most_once("charge", effect, "charge", undo=undo)
+    if params["where"] == "step":
+        job.step("pack", fleet.handle(job.id).cancel)
+        job.step("ship", effect, "ship")
+    else:
+        fleet.handle(job.id).cancel()
+        job.step_at_most_once("ship", effect, "ship")
+
+
 @fleet.job(f"{SUBSYSTEM}.flight.v1")
 def flight(params: Params, job: PlainJob) -> str:
     raise Failure("sold out", kind="permanent")

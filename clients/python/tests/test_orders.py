@@ -52,6 +52,13 @@ def test_an_order_that_is_cancelled_inside_a_later_step_is_refunded(rig: Rig) ->
     assert (end(job)[0], rig.events()) == ("cancelled", BOUGHT + UNDONE)
 
 
+@pytest.mark.parametrize("where", ["step", "handler"])
+def test_an_order_does_not_ship_if_it_is_cancelled_just_before(rig: Rig, where: str) -> None:
+    """The handler cancels its own job, so that it goes on long before the worker's next renewal."""
+    job = rig.send("regret", {"where": where})
+    assert (end(job)[0], rig.events()) == ("cancelled", ["charge", "undo charge"])
+
+
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize("how", ["body", "call"])
 def test_an_order_that_is_cancelled_while_it_waits_is_refunded(rig: Rig, form: str, how: str) -> None:

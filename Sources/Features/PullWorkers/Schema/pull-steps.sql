@@ -77,6 +77,8 @@ language plpgsql as $$
 declare
     written record;
     stored gaia.step;
+    job_now gaia.job;
+    cancel_reason text;
 begin
     if not exists (
         select from gaia.owned_worker(the_principal, the_worker) caller, gaia.job_by_key(the_subsystem, the_key) job
@@ -92,12 +94,18 @@ begin
         return;
     end if;
     select * into stored from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
+    job_now := gaia.job_outline(the_subsystem, the_key);
     -- A group has no row until a branch is chosen. 'declare' and 'skip' can name a call, and nothing has checked that the principal may
     -- read its result.
     if stored.state is distinct from answer or verb in ('declare', 'skip') then
         result := json_build_object(
             'state', answer, 'kind', coalesce(stored.kind, case verb when 'resume' then 'all' when 'first' then 'first' else 'step' end));
     else
-        result := gaia.step_document(stored, gaia.job_outline(the_subsystem, the_key));
+        result := gaia.step_document(stored, job_now);
+    end if;
+    -- The worker's next renewal can be seconds away. Until then, its handler would begin more steps, and could ship a cancelled order.
+    select reason into cancel_reason from gaia.cancellation_by_key(the_subsystem, the_key) where not job_now.is_undoing;
+    if cancel_reason is not null then
+        result := left(result, -1) || ',"cancel":' || to_json(cancel_reason)::text || '}';
     end if;
 end $$;

@@ -69,6 +69,7 @@ class Steps:
         self.has_progressed = False  # A step has ended, so the fleet counts the attempts from 1 again.
         self.uses = itertools.count(1)  # So that a late copy of a request cannot end a later use of the same name.
         self._has_foreign_steps = False  # A task or thread that is no branch has used a step.
+        self._is_cancelled = False  # The answer to the last request has said so.
         self._reached = 0
 
     # The handler
@@ -182,7 +183,14 @@ class Steps:
             raise
         if step["state"] != "started":
             self.started.discard(body.name)
+        if step["state"] in ("started", "running") and not body.within:
+            self._stop_if_cancelled()
         return step
+
+    def _stop_if_cancelled(self) -> None:
+        """Call it before a step begins. Not inside another step, whose effect would then be unknown."""
+        if self._is_cancelled:
+            self.attempt.stop("cancelled")
 
     def _forget(self, body: Body) -> None:
         """The step has had no effect."""
@@ -371,6 +379,8 @@ class Steps:
         must_hold = bool(record.unreached) and record.is_new(name) and not is_inserted
         if must_hold:
             await self._hold(scope, lambda: not record.unreached)
+        if scope.step is None:
+            self._stop_if_cancelled()
         self.check(scope)
         if scope.is_stopped:
             await self.park(scope, STOPPED)
@@ -489,6 +499,7 @@ class Steps:
             step = dict(self.attempt.end_step(request))
         else:
             step = dict(self.attempt.send("step", request, has_grace=action in ("start", "forget")))
+        self._is_cancelled = step.pop("cancel", None) is not None
         self.has_progressed |= has_ended(step) and action not in ("declare", "skip")
         return step
 
