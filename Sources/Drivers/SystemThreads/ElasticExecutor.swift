@@ -15,8 +15,13 @@ import Synchronization
 /// counts, so waiting tasks get another thread. Go's scheduler treats a long system call in the same way. A thread ends after ten
 /// idle seconds, so there is nothing to close.
 package final class ElasticExecutor: TaskExecutor {
+    private enum Work {
+        case job(UnownedJob)
+        case closure(@Sendable () -> Void)
+    }
+
     private struct State {
-        var jobs = Deque<UnownedJob>()
+        var jobs = Deque<Work>()
         /// Each thread is named by the semaphore on which it sleeps. The last one is woken first, so that spare ones can end.
         var idle: [DispatchSemaphore] = []
         /// When each of the other threads has begun its job. Nil while it wakes up.
@@ -48,7 +53,12 @@ package final class ElasticExecutor: TaskExecutor {
         (self.name, self.width, self.threadsMax) = (name, width ?? Int(gaia_usable_cores()), threadsMax)
     }
 
-    package func enqueue(_ job: UnownedJob) {
+    package func enqueue(_ job: UnownedJob) { add(.job(job)) }
+
+    /// Lets another executor run its jobs on these threads.
+    package func run(_ closure: @escaping @Sendable () -> Void) { add(.closure(closure)) }
+
+    private func add(_ job: Work) {
         let (helper, monitor) = state.withLock { state -> (Helper?, Monitor) in
             state.jobs.append(job)
             let helper = findHelper(&state)
@@ -90,12 +100,17 @@ package final class ElasticExecutor: TaskExecutor {
 
     private func work(as thread: DispatchSemaphore) {
         repeat {
-            while let job = nextJob(for: thread) { job.runSynchronously(on: asUnownedTaskExecutor()) }
+            while let job = nextJob(for: thread) {
+                switch job {
+                case .job(let job): job.runSynchronously(on: asUnownedTaskExecutor())
+                case .closure(let closure): closure()
+                }
+            }
         } while isWoken(thread, unless: { Self.remove(thread, from: &$0) })
     }
 
     /// Nil makes the thread idle.
-    private func nextJob(for thread: DispatchSemaphore) -> UnownedJob? {
+    private func nextJob(for thread: DispatchSemaphore) -> Work? {
         state.withLock { state in
             guard let job = state.jobs.popFirst() else {
                 state.busySince.removeValue(forKey: ObjectIdentifier(thread))

@@ -107,10 +107,12 @@ extension Worker {
             }
         }
         let isAlone = runs.count == 1
+        let threads: ChildTaskWatch.Threads = { [handlerThreads] in handlerThreads.run($0) }
         for run in runs {
+            let watch = ChildTaskWatch(on: threads)
             run.handler.set(
-                Task(executorPreference: handlerThreads) { [self] in
-                    let outcome = await execute(run)
+                Task(executorPreference: watch) { [self] in
+                    let outcome = await execute(run, on: watch)
                     run.handler.end()
                     run.arrival.metrics.took(.now - run.startedAt, .run)
                     await report(.ended(run, outcome), isAlone: isAlone)
@@ -130,7 +132,7 @@ extension Worker {
         InlineExecutor.runTasks { feed(endedHandlers.withLock { exchange(&$0, with: []) }) }
     }
 
-    private func execute(_ run: Run) async -> Outcome {
+    private func execute(_ run: Run, on watch: ChildTaskWatch) async -> Outcome {
         let (arrival, ownership) = (run.arrival, run.ownership)
         configuration.fault?.reach(.running, CollectionOfOne(arrival.job.key))
         // The worker can have lost a root while the job waited here for a slot.
@@ -144,7 +146,7 @@ extension Worker {
             subject: arrival.job.subject, traceparent: trace?.running ?? arrival.job.traceparent, run: ownership.run,
             revisions: ownership.revisions,
             locks: AttemptLocks(client: locks, claimant: claimant), limits: limits, workflows: enqueued,
-            steps: steps(of: run, enqueued), senderCheck: senderCheck,
+            steps: steps(of: run, enqueued, on: watch), senderCheck: senderCheck,
             confirm: { try await self.confirm(claimant) }, report: { self.feed(.progressed(run, $0)) },
             withLog: { change in run.handler.log.withLock { change(&$0) } })
         do {
@@ -180,14 +182,16 @@ extension Worker {
             "this attempt (token \(claimant.token)) no longer owns \(claimant.job); another worker may run it")
     }
 
-    private func steps(of run: Run, _ enqueued: EnqueuedJobs) -> AttemptSteps {
+    private func steps(of run: Run, _ enqueued: EnqueuedJobs, on watch: ChildTaskWatch) -> AttemptSteps {
         // A cancelled handler has a fifth of the lease to end, and may need two writes.
         let ledger = LedgerSteps(
             steps, claim: ClaimID(run.identity, token: run.ownership.token), enqueued: enqueued,
             grace: min(configuration.lease / 20, .seconds(2)))
         let canRunAgain = run.arrival.run.isRepeatable
         // The end of the drain time could interrupt a step that must not be repeated.
-        let steps = AttemptSteps(ledger, hasSteps: run.ownership.hasSteps, undoReason: run.ownership.undoReason) {
+        let steps = AttemptSteps(
+            ledger, hasSteps: run.ownership.hasSteps, undoReason: run.ownership.undoReason, taskWatch: watch
+        ) {
             [weak self] in
             canRunAgain && self?.state.withLock { $0.core?.isDraining } == true
         }

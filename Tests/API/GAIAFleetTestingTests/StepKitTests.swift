@@ -36,6 +36,19 @@ private struct Ship: JobWithOutput {
 struct StepKitTests {
     private let runner = JobRunner([Order.definition, Ship.definition])
 
+    @Test("A wait beside a child task fails as it does in a worker")
+    func droppedChild() async throws {
+        let definition = JobDefinition(Order.self) { (_, context) -> String in
+            async let _: Void = {
+                try await Task.sleep(for: .seconds(600))
+                try await context.step("ask") {}
+            }()
+            return try await context.signal("answer", as: String.self)
+        }
+        let result = try await JobRunner([definition]).run(Order())
+        #expect(result.state == .discarded && result.failure?.code == "step.invalid")
+    }
+
     @Test("A handler calls a type by its name, with a payload that it writes in place")
     func callByName() async throws {
         struct Stat: Decodable { var bytes: Int }

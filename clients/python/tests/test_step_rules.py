@@ -449,3 +449,31 @@ def test_a_step_can_return_what_a_job_can(monkeypatch: pytest.MonkeyPatch) -> No
     assert end("step_at_most_once", limit + 1) == ("indeterminate", "step.indeterminate")
     monkeypatch.setenv("GAIA_LIMITS_OUTPUT_BYTES", str(16 * limit))
     assert end("step", 16 * limit) == ("succeeded", None)
+
+
+@pytest.mark.parametrize("obstacle", ["snooze", "transient", "permanent"])
+def test_a_branch_that_is_held_up_before_its_recorded_step_is_no_sign_of_a_deploy(obstacle: str) -> None:
+    async def pay() -> None:
+        raise DECLINED if obstacle == "permanent" else Failure("later", kind="transient", code="later")
+
+    async def handler(job: Job) -> None:
+        async def payment() -> None:
+            if obstacle == "snooze":
+                raise Snooze(timedelta(seconds=1))
+            with suppress(StepFailed):
+                await job.step("pay", pay)
+
+        await job.all("both", payment, job.step("new", lambda: 1))
+
+    def request(body: dict[str, Any]) -> Any:
+        sent.append(body["action"])
+        if body["action"] == "record":
+            return {"state": "succeeded", "kind": "step", "output": 1}
+        error = {"code": "declined", "message": "no"}
+        return {"state": "failed" if obstacle == "permanent" else "retrying", "kind": "step", "error": error, "failures": 1}
+
+    sent: list[str] = []
+    charge = {"state": "succeeded", "kind": "step", "number": 1, "output": 1, "guarded": True, "within": "pay"}
+    outcome = attempt(handler, request, steps={"charge": charge})
+    assert outcome.members.get("code") == ("later" if obstacle == "transient" else None)
+    assert sent == {"snooze": [], "transient": ["fail"], "permanent": ["fail", "record"]}[obstacle]

@@ -45,6 +45,8 @@ struct AttemptState {
         var owner: (group: Int, index: Int)?
         /// Its own task. Only that one can wait.
         var task: Int?
+        /// The executor of that task and of its children.
+        var watch: ChildTaskWatch?
         /// It has returned, or waits for the branches of its own group.
         var isAway = false
         var waiters = 0
@@ -111,6 +113,10 @@ struct AttemptState {
     /// The child tasks that had a step in progress while a branch began to wait.
     private var tasksBesideWait: Set<Int> = []
     private var hasTaskAfterClose = false
+    /// The handler has got the error of a wait. Until then, it cannot have started a task in reaction.
+    var hasWaitThrown = false
+    /// The branches that have parked where a guarded step may lie ahead of them, for example at a busy lock.
+    var detainedBranches: Set<Int> = []
 
     /// No step begins any more, except inside a step that is in progress.
     private(set) var isClosed = false
@@ -216,6 +222,8 @@ struct AttemptState {
 
     var hasReachedGuardedSteps: Bool { unreached.isEmpty }
 
+    func isUnreached(_ name: String) -> Bool { unreached[name] != nil }
+
     mutating func beginStep(_ name: String, inChildTask task: Int?) { inProgress[ExactText(name)] = .some(task) }
 
     mutating func endStep(_ name: String) {
@@ -223,12 +231,14 @@ struct AttemptState {
         progress += 1
     }
 
-    /// Whether a task that asks for a step in a closed attempt was alive beside the wait that has closed it. Swift does not show the
-    /// child tasks of a task, so there are only two signs: it had a step in progress then, or the wait's error has cancelled it.
+    var endsInWait: Bool { ending?.rank == .wait && !isInterrupted && !isOver }
+
+    /// Whether a task that asks for a step in a closed attempt was alive beside the wait that has closed it. There are three signs: the
+    /// wait has not thrown yet, the task had a step in progress then, or the wait's error has cancelled it.
     /// A handler can also start tasks after it has caught that error. The first of those is not cancelled, and it ends this check.
     mutating func isDropped(task: Int, isCancelled: Bool) -> Bool {
-        guard ending?.rank == .wait, !isInterrupted, !isOver, !hasTaskAfterClose else { return false }
-        if isCancelled || tasksBesideWait.contains(task) { return true }
+        guard endsInWait, !hasTaskAfterClose else { return false }
+        if !hasWaitThrown || isCancelled || tasksBesideWait.contains(task) { return true }
         hasTaskAfterClose = true
         return false
     }
@@ -295,6 +305,10 @@ struct AttemptState {
 
     /// Ends the attempt because its new steps would come before a guarded step that the handler has not reached.
     mutating func closeAsSkipped() {
+        // That is no sign of a deploy. The new steps have not run, and the next attempt checks again.
+        if waiters.values.contains(where: { detainedBranches.contains($0.branch) && !isStopped($0.branch) }) {
+            return close()
+        }
         let held = waiters.filter { if case .guardedSteps = $0.value.reason { true } else { false } }
         guard let new = held.min(by: { $0.key < $1.key })?.value.name,
             let skipped = unreached.min(by: { $0.value < $1.value })?.key.text

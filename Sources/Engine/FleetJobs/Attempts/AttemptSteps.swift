@@ -25,6 +25,9 @@ package final class AttemptSteps: Sendable {
         var missedUndos: Set<ExactText> = []
         var undos: [(number: Int, run: @Sendable () async throws -> Void)] = []
         var isTiming = false
+        /// While the job winds down: child tasks have had their time to reach the missed undos, before a cancellation and before
+        /// a recorded failure. The handler can catch the latter and go on, so each has its own time.
+        var hasAwaitedUndos = (cancellation: false, failure: false)
         var hasWritten = false
         var stepEndedAt: ContinuousClock.Instant?
     }
@@ -33,16 +36,30 @@ package final class AttemptSteps: Sendable {
     struct Record: Sendable {
         let rows: [[UInt8]: RecordedStep]
         /// A step with a nested step has begun before, even if it has no row.
-        private let outerSteps: Set<ExactText>
+        private let nested: [ExactText: [String]]
 
         init(_ rows: [[UInt8]: RecordedStep]) {
             self.rows = rows
-            outerSteps = Set(rows.values.compactMap { $0.within.map(ExactText.init) })
+            nested = rows.reduce(into: [:]) { nested, row in
+                guard let outer = row.value.within else { return }
+                nested[ExactText(outer), default: []].append(String(decoding: row.key, as: UTF8.self))
+            }
         }
 
         subscript(name: String) -> RecordedStep? { rows[Array(name.utf8)] }
 
-        func knows(_ name: String) -> Bool { self[name] != nil || outerSteps.contains(ExactText(name)) }
+        func knows(_ name: String) -> Bool { self[name] != nil || nested[ExactText(name)] != nil }
+
+        /// The steps that have run in the body of this one, at any depth.
+        func steps(within name: String) -> [String] {
+            var (found, open, seen) = ([String](), [name], Set([ExactText(name)]))
+            while let outer = open.popLast() {
+                let inner = nested[ExactText(outer), default: []].filter { seen.insert(ExactText($0)).inserted }
+                found += inner
+                open += inner
+            }
+            return found
+        }
 
         func steps(where isWanted: (String, RecordedStep) -> Bool) -> [ExactText: Int] {
             rows.reduce(into: [:]) { steps, row in
@@ -88,20 +105,24 @@ package final class AttemptSteps: Sendable {
     let shouldHandBack: @Sendable () -> Bool
     private let ledger: any StepLedger
     private let hasSteps: Bool
-    private let patience: Duration
+    let patience: Duration
+    let taskWatch: ChildTaskWatch?
     private let state = Mutex(State())
 
     /// - Parameters:
     ///   - hasSteps: whether earlier attempts have written steps. Otherwise nothing is read.
     ///   - undoReason: why the job winds down, if it runs only to undo its steps.
     ///   - isDryRun: no body runs. Its step only sends `start`, and is then treated as a wait.
+    ///   - taskWatch: the executor on which the handler's task was started. Without one, the handler runs on shared threads.
     ///   - shouldHandBack: asked before a step that must not be repeated. True if the worker stops, and the job can run again.
     package init(
         _ ledger: any StepLedger, hasSteps: Bool, undoReason: String? = nil, isDryRun: Bool = false,
-        patience: Duration = patienceDefault, shouldHandBack: @escaping @Sendable () -> Bool = { false }
+        patience: Duration = patienceDefault, taskWatch: ChildTaskWatch? = nil,
+        shouldHandBack: @escaping @Sendable () -> Bool = { false }
     ) {
         (self.ledger, self.hasSteps, self.undoReason) = (ledger, hasSteps, undoReason)
         (self.isDryRun, self.patience, self.shouldHandBack) = (isDryRun, patience, shouldHandBack)
+        self.taskWatch = taskWatch
     }
 
     // MARK: The state
@@ -153,8 +174,12 @@ package final class AttemptSteps: Sendable {
 
     /// Lets this branch go on in a later attempt. Returns the error that it must throw.
     func park(at name: String, _ ending: AttemptEnding) async -> any Error {
-        do { try await pause(at: name, for: .parked(ending)) } catch { return error }
-        return JobSuspension()
+        // A child task may be just about to begin a step, which then keeps the attempt open.
+        if ending.rank == .wait { await ownWatch?.settle() }
+        var thrown: any Error = JobSuspension()
+        do { try await pause(at: name, for: .parked(ending)) } catch { thrown = error }
+        await prepareToThrow()
+        return thrown
     }
 
     /// Ends the attempt at once, whatever the handler does with the returned error.
@@ -249,8 +274,10 @@ package final class AttemptSteps: Sendable {
                 state.attempt.expect(guarded: record.steps { $1.isGuarded })
             }
             return record
-        } catch  where !Task.isCancelled {
-            update { if $0.read == read { $0.read = nil } }
+        } catch {
+            // The recorded failure of a sibling may have cancelled this task. It must still reach its own recorded steps.
+            if let record = self.read(\.record) { return record }
+            if !Task.isCancelled { update { if $0.read == read { $0.read = nil } } }
             throw error
         }
     }

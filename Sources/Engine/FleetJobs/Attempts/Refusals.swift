@@ -55,7 +55,10 @@ extension AttemptSteps {
                 + "tasks beside it would be lost; \(Self.rightForm)"
         }
         if state.isClosed {
-            guard branch.task != task, state.isDropped(task: task, isCancelled: Task.isCancelled) else { return nil }
+            // A dry run treats each step as a wait.
+            guard !isDryRun, branch.task != task, state.isDropped(task: task, isCancelled: Task.isCancelled) else {
+                return nil
+            }
             return "the step '\(name)' would be lost, because it is in a child task beside a wait; \(Self.rightForm)"
         }
         if branch.mustWait, !isWait, let owner = branch.owner {

@@ -86,7 +86,10 @@ extension AttemptSteps {
 
     /// Returns when a step, a wait or a group without a recorded end may begin.
     func awaitTurn(of visit: Visit) async throws {
-        if isWindingDown { throw cancellation }
+        if isWindingDown {
+            await awaitUndosOfOtherTasks(beforeFailure: false)
+            throw cancellation
+        }
         let place = place
         let mustHold = try update { state in
             if place.body == nil, state.attempt.isStopped(place.branch) { throw BranchStopped() }
@@ -139,13 +142,13 @@ extension AttemptSteps {
     // MARK: Winding down
 
     /// Runs the handler itself. If the job winds down, that only finds its undos, and they run afterwards, the newest first.
-    func runHandler(_ handler: () async throws -> String) async throws -> String {
-        guard undoReason != nil else { return try await handler() }
+    func runHandler(hasMiddleware: Bool, _ handler: () async throws -> String) async throws -> String {
+        guard undoReason != nil else { return try await watchingChildren(hasMiddleware: hasMiddleware, handler) }
         let record = try await record()
         let outstanding = Set(record.steps { name, _ in record.hasOutstandingUndo(name) }.keys)
         update { ($0.missedUndos, $0.undos) = (outstanding, []) }
         do {
-            if !outstanding.isEmpty { _ = try await handler() }
+            if !outstanding.isEmpty { _ = try await watchingChildren(hasMiddleware: hasMiddleware, handler) }
         } catch {
             // The next attempt may get further.
             if Self.mayPass(error), !read(\.missedUndos.isEmpty) { throw error }
@@ -160,6 +163,25 @@ extension AttemptSteps {
             // The ledger has the failure, and raises the alarm. Earlier steps may depend on this one, so their undos do not run.
         }
         throw cancellation
+    }
+
+    /// In a task group or beside an `async let`, an error would end the other tasks before they have reached their recorded
+    /// steps. So it waits until all undos are found, or nothing has happened for ``patience``.
+    func awaitUndosOfOtherTasks(beforeFailure: Bool) async {
+        let branch = place.branch
+        guard ownWatch?.hasHadChildren ?? true, !read({ $0.attempt.isStopped(branch) }) else { return }
+        var (progress, since) = (read(\.attempt.progress), ContinuousClock.now)
+        while read({
+            !$0.missedUndos.isEmpty && !(beforeFailure ? $0.hasAwaitedUndos.failure : $0.hasAwaitedUndos.cancellation)
+        }) {
+            do { try await Task.sleep(for: .milliseconds(20)) } catch { return }
+            let now = read(\.attempt.progress)
+            if now != progress { (progress, since) = (now, .now) }
+            guard ContinuousClock.now - since > patience else { continue }
+            update {
+                if beforeFailure { $0.hasAwaitedUndos.failure = true } else { $0.hasAwaitedUndos.cancellation = true }
+            }
+        }
     }
 
     /// The outstanding undos that the replay has not reached.

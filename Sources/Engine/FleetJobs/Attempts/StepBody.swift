@@ -54,6 +54,7 @@ extension AttemptSteps {
     ) async throws -> (name: String, output: String) {
         if let flaw = retry?.flawAsPolicyOfStep { throw StepError.invalid("the step '\(declaration.name)' \(flaw)") }
         let visit = try await visit(declaration, kind: .step)
+        if isWindingDown, case .failed = visit.recordedEnd { await awaitUndosOfOtherTasks(beforeFailure: true) }
         if let end = visit.recordedEnd { return (visit.name, try Self.output(of: end, visit)) }
         let answer = try await releasingName(of: visit) {
             try await awaitTurn(of: visit)
@@ -63,6 +64,12 @@ extension AttemptSteps {
                 parked
                 as StepBody.Parked
             {
+                let branch = place.branch
+                update { state in
+                    guard state.record?.steps(within: visit.name).contains(where: state.attempt.isUnreached) == true
+                    else { return }
+                    state.attempt.detainedBranches.insert(branch)
+                }
                 guard let outer = place.body else { throw await park(at: visit.name, parked.ending) }
                 outer.park(parked)
                 throw JobSuspension()
@@ -98,8 +105,13 @@ extension AttemptSteps {
         defer { update { $0.attempt.endStep(visit.name) } }
         let hasIntent = !isRepeatable || visit.undo != nil
         let step = StepTry(visit: visit, isRepeatable: isRepeatable, retry: retry, use: hasIntent ? use : nil)
-        if hasIntent, !isOwnTask { return try await shield(step, body) }
-        return try await run(step, isUnwanted: { false }, body)
+        let answer =
+            hasIntent && !isOwnTask ? try await shield(step, body) : try await run(step, isUnwanted: { false }, body)
+        // The step has ended, so no replay can reach the steps in its body any more. gaia.is_guarded has the same rule.
+        update { state in
+            for nested in state.record?.steps(within: visit.name) ?? [] { state.attempt.reach(nested) }
+        }
+        return answer
     }
 
     /// Runs a step in a task of its own. Otherwise the error of another child task would cancel it, and nobody would know whether it

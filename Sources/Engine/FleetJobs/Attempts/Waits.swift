@@ -43,7 +43,13 @@ extension AttemptSteps {
             let race = state.attempt.groups[group]
             return (race.name, race.waits.count < race.count ? nil : race.waits.sorted { $0.key < $1.key }.map(\.value))
         }
-        guard let waits else { return try await pause(at: wait, for: .winner(group: group)) }
+        guard let waits else {
+            await ownWatch?.settle()
+            do { return try await pause(at: wait, for: .winner(group: group)) } catch {
+                await prepareToThrow()
+                throw error
+            }
+        }
         let answer = try await write(.first(steps: waits), step: name)
         if answer == .waiting { throw await park(at: wait, .wait) }
         guard case .succeeded(let output) = answer,
@@ -132,9 +138,10 @@ extension AttemptSteps {
             for (index, branch) in branches.enumerated() {
                 var place = outer
                 place.branch = firstBranch + index
-                tasks.addTask { [place] in
+                let watch = makeWatch()
+                tasks.addTask(executorPreference: watch) { [place] in
                     await Self.$place.withValue(place) {
-                        (index, await self.run(branch, index: index, of: group, visit))
+                        (index, await self.run(branch, index: index, of: group, visit, on: watch))
                     }
                 }
             }
@@ -142,14 +149,18 @@ extension AttemptSteps {
             for await result in tasks { results.append(result) }
             return results.sorted { $0.0 < $1.0 }.map(\.1)
         }
+        await prepareToThrow()
         return (group, results)
     }
 
-    private func run<Value>(_ branch: Branch<Value>, index: Int, of group: Int, _ visit: Visit) async -> Result<
+    private func run<Value>(
+        _ branch: Branch<Value>, index: Int, of group: Int, _ visit: Visit, on watch: ChildTaskWatch
+    ) async -> Result<
         Value, any Error
     > {
         let id = place.branch
-        update { $0.attempt.change(branch: id) { $0.task = Self.currentTask } }
+        update { $0.attempt.change(branch: id) { ($0.task, $0.watch) = (Self.currentTask, watch) } }
+        defer { refuseDroppedChild(of: watch) }
         var failure: (any Error)?
         defer { update { end(branch: id, index: index, of: group, visit, failure, &$0.attempt) } }
         do { return .success(try await branch()) } catch {
@@ -158,6 +169,7 @@ extension AttemptSteps {
                 failure = error
                 return .failure(error)
             }
+            update { _ = $0.attempt.detainedBranches.insert(id) }
             let error = await park(at: visit.name, later)
             failure = error
             return .failure(error)

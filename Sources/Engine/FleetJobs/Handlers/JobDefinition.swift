@@ -367,7 +367,9 @@ public struct JobDefinition: Sendable {
                 undo: undoesOnFailure ? .onFailure : .onCancel
             ) { context in
                 guard let steps = context.steps else { return try await run(parameters, context) }
-                return try await steps.runHandler { try await run(parameters, context) }
+                return try await steps.runHandler(hasMiddleware: !context.middleware.isEmpty) {
+                    try await run(parameters, context)
+                }
             }
         }
     }

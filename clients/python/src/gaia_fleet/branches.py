@@ -111,6 +111,7 @@ class Branches:
         self.root, self._notify = Scope(), notify
         self.active = {self.root}  # The bodies in progress, and the branches that have not ended and do not await a group.
         self.holders: list[Scope] = []
+        self.detained: list[Scope] = []  # They have parked where a guarded step may lie ahead, for example at a busy lock.
 
     def here(self) -> Scope:
         """A thread that the handler starts has no context, and the task of a library can have that of another job."""

@@ -155,6 +155,7 @@ class _Group:
             return
         elif is_postponement(cause):
             self.steps.postpone(branch.scope, cause)
+            self.steps.branches.detained.append(branch.scope)
         else:
             on_error(branch)
 

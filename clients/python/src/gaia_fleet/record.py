@@ -36,7 +36,7 @@ class Record:
         self.early_keys: set[str] = set()  # The handler has asked for the idempotency keys of these names.
         self.flaws: list[StepError] = []  # What does not fit the record. The handler can catch them, but a test must know.
         self.has_passed_insertion = False  # A step that a deploy has inserted comes first, so recorded ones can follow it.
-        self._enclosing: set[str] = set()
+        self._nested: dict[str, list[str]] = {}
         self._users: dict[str, object] = {}
         for name, step in steps.items():
             if step.get("guarded"):
@@ -44,7 +44,7 @@ class Record:
             if self._needs_undo(name, step):
                 self.outstanding.add(name)
             if step.get("within"):
-                self._enclosing.add(step["within"])
+                self._nested.setdefault(step["within"], []).append(name)
 
     def _needs_undo(self, name: str, step: Step) -> bool:
         is_undone = self.steps.get(UNDO + name, {}).get("state") in DONE
@@ -59,7 +59,17 @@ class Record:
 
     def is_new(self, name: str) -> bool:
         """A step has no row until it ends, but the steps inside it show that it has begun."""
-        return name not in self.steps and name not in self._enclosing
+        return name not in self.steps and name not in self._nested
+
+    def within(self, name: str) -> set[str]:
+        """The steps that have run in the body of this one, at any depth."""
+        found: set[str] = set()
+        waiting = [name]
+        while waiting:
+            inner = set(self._nested.get(waiting.pop(), ())) - found
+            found |= inner
+            waiting += inner
+        return found
 
     def resolve(self, name: str, formerly: str | None) -> str:
         """The name in the ledger."""

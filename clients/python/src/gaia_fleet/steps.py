@@ -140,6 +140,10 @@ class Steps:
                 step = await run(lambda: False)
             else:  # Nobody would know the effect of an interrupted body.
                 step = await self.runtime.shield(run, is_nested=scope.step is not None)
+            if step is not None:  # No replay can reach the steps in its body any more. gaia.is_guarded has the same rule.
+                self.record.unreached -= self.record.within(body.name)
+            elif self.record.within(body.name) & self.record.unreached:
+                self.branches.detained.append(scope)
         if step is None:
             await self.suspend(scope)
         return step
@@ -388,6 +392,9 @@ class Steps:
             advice = "keep it in its branch of job.all or job.first, or give it another name"
             raise record.flaw("step.invalid", f"the step '{name}' was withdrawn when its branch was stopped; {advice}")
         if must_hold and (unreached := record.in_order(record.unreached)):
+            endings = [ending for one in self.branches.detained if not one.is_stopped for ending in one.endings]
+            if endings:  # That is no sign of a deploy. This step has not run, and the next attempt checks again.
+                await self.park(scope, min(endings, key=lambda ending: ending.rank))
             outcome = failed("unsafe", "step.skipped", self.explain_skip(unreached[0], name), step=unreached[0])
             self._end_attempt(scope, Ending(Rank.SKIP, outcome))
             raise Suspended
