@@ -193,11 +193,11 @@ begin
 end $$;
 
 -- Whether we know that the last request of a job that has ended has had no effect: it has never run, or it was definitely refused. After a
--- timeout or a lost worker we do not know, so a correction keeps the job's idempotency key (rule 1).
+-- timeout, a lost worker or a cancelled attempt we do not know, so a correction keeps the job's idempotency key (rule 1).
 create or replace function gaia.was_refused(job gaia.job) returns boolean
 language sql immutable as $$
     select coalesce((
-        select error ->> 'kind' = 'permanent' and error ->> 'code' not in ('deadline', 'poison', 'cycle')
+        select error ->> 'kind' = 'permanent' and error ->> 'code' not in ('deadline', 'poison', 'cycle', 'cancelled')
             and (place = jsonb_array_length(job.errors) or not gaia.has_begun(job) or job.started_at = job.finished_at)
         from jsonb_array_elements(job.errors) with ordinality as entry (error, place)
         -- Skip what the ledger has noted while no handler ran.
