@@ -209,7 +209,7 @@ class Model:
         step.state, step.ended_after = state, job.steps_begun
 
     def _start_afresh(self, job: Job) -> None:
-        """Rule 3: attempts and age start again with each step that ends."""
+        """Rule 3: attempts and age start again with each step that succeeds, and with each wait that ends."""
         job.attempt, job.aged_from = 1, self.now
 
     def begin_body(self, job: Job, name: str, is_once: bool, has_undo: bool) -> None:
@@ -239,7 +239,8 @@ class Model:
             step.state = "retrying"
             return "retry"
         self._finish(job, step, "succeeded" if outcome == "ok" else "failed")
-        self._start_afresh(job)
+        if outcome == "ok":
+            self._start_afresh(job)
         return self._result(step)
 
     def wait(self, job: Job, name: str, kind: Literal["sleep", "signal"], time: int | None) -> str:

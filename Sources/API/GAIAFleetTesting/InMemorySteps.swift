@@ -174,8 +174,11 @@ package struct InMemorySteps: Sendable {
         step.awaitedBy = step.answer == .waiting ? token : nil
         if step.kind != .sleep { bytes += step.output?.utf8.count ?? 0 }
         steps[name] = step
-        guard write.ends(with: step.answer) else { return step.answer }
-        stepEndedBy = token
+        if write.ends(with: step.answer) {
+            stepEndedBy = token
+        } else {
+            guard case .fail = write, case .failed = step.answer else { return step.answer }
+        }
         return takeCancellation(.after, of: name) || crashes == .afterEachStep ? crash() : step.answer
     }
 

@@ -94,7 +94,8 @@ def test_every_way_of_sending_passes_the_hooks_once(rig: Rig) -> None:
 
     events.clear()
     testing.run(fleet.job("shop.test.v1")(handler), {}, calls={"ask": 1})
-    assert " ".join(events) == "<job <child child> <call/shop/test/ask call/shop/test/ask> job>"
+    # The call ends the first attempt, and the second finds its result.
+    assert " ".join(events) == "<job <child child> <call/shop/test/ask call/shop/test/ask> job> <job <child child> job>"
 
 
 @contextmanager

@@ -167,8 +167,10 @@ package enum StepWrite: Sendable, Equatable {
             + "(limits.output_bytes); store it elsewhere, and return a reference"
     }
 
-    /// Whether this answer says that the step has ended. The attempts and the age of the job then start again.
+    /// Whether this answer says that the step has ended. The attempts and the age of the job then start again. A body's failure
+    /// keeps them, so that a job that fails with it says how often it was tried.
     package func ends(with answer: StepAnswer) -> Bool {
+        if case .fail = self { return false }
         if self == .declare || self == .skip { return false }
         switch answer {
         case .succeeded, .failed, .timedOut, .repeated: return true

@@ -56,9 +56,9 @@ $$;
 -- A step that was undone does not count. Neither does an enclosing step that has only passed the failure on.
 create or replace function gaia.followers(step gaia.step) returns setof gaia.step
 language sql stable as $$
-    select * from gaia.steps_of(step.subsystem, step.key) later
-    where later.began > step.steps_before and not starts_with(later.name, 'undo:') and not gaia.is_undone(later)
-      and (step.within is null or gaia.is_done(later) or later.name not in (select name from gaia.enclosing_steps(step)))
+    select * from gaia.steps_of(step.subsystem, step.key) follower
+    where follower.began > step.steps_before and not starts_with(follower.name, 'undo:') and not gaia.is_undone(follower)
+      and (step.within is null or gaia.is_done(follower) or follower.name not in (select name from gaia.enclosing_steps(step)))
 $$;
 
 -- Whether the handler has gone on to another step after this one had ended. A retry keeps such a failure (rule 2).

@@ -145,8 +145,9 @@ begin
     set steps = greatest(steps, step.number), steps_begun = greatest(steps_begun, step.began),
         steps_started = steps_started + (step.state = 'started')::integer - (stored.state is not distinct from 'started')::integer,
         step_bytes = step_bytes + coalesce(octet_length(step.output), 0) - coalesce(octet_length(stored.output), 0),
-        attempt = case when step.finished_at is null then attempt else 1 end,
-        aged_from = case when step.finished_at is null then aged_from else now() end
+        -- A failure keeps the count, so that a job that fails with it says how often it was tried.
+        attempt = case when step.finished_at is null or step.kind = 'step' and step.state = 'failed' then attempt else 1 end,
+        aged_from = case when step.finished_at is null or step.kind = 'step' and step.state = 'failed' then aged_from else now() end
     where subsystem = locked.subsystem and key = locked.key;
 end $$;
 

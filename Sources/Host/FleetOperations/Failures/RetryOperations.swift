@@ -188,8 +188,11 @@ package struct PlanJobRetry: FleetOperation {
         var plan = RetryPlan(lines, showsNames: showsNames)
         plan.token = record.token
         if !lines.runsJobs {
-            let reason = lines.first { !$0.isStep && $0.action == .leave }?.reason ?? record.state
-            plan.refusal = "\(record.identity) cannot be retried, because \(RetryAdvice.cause(reason, other: nil))"
+            let line = lines.first { !$0.isStep && $0.action == .leave }
+            // For other reasons, `other` can name a job that the caller may not see.
+            let step = line?.reason == "handled" ? line?.other : nil
+            let cause = RetryAdvice.cause(line?.reason ?? record.state, other: step)
+            plan.refusal = "\(record.identity) cannot be retried, because \(cause)"
         } else if changed != nil {
             plan.notes = ["With a changed payload, only what was refused for good gets a new idempotency key."]
         }

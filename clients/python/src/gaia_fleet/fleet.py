@@ -307,6 +307,8 @@ class Handle(Generic[R]):
     output: Any
     sent: NewJob | None = field(default=None, repr=False, compare=False)
     parameters: Any = field(default=values.OWN_CLASS, repr=False, compare=False)
+    # When the job was created, once we have seen it as it was sent. If its payload differs later, a retry has corrected it.
+    _seen: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
 
     def result(self, timeout: float | None = None) -> R:
         """Waits for the output. Raises JobError if the job ends without one, or TimeoutError after `timeout` seconds."""
@@ -326,7 +328,7 @@ class Handle(Generic[R]):
         """Sends one request. The list has the output, or is empty if the job goes on."""
         found = self.record(wait=math.ceil(min(max(end - time.monotonic(), 0), 30)))
         record = found or {"state": "queued"}
-        if self.sent and self.sent.differs_from(record):
+        if self.sent and record.get("created_at") not in self._seen and self.sent.differs_from(record):
             # Another job may have taken the key while this one was in the broker. If so, a repeat raises `key_conflict`.
             self.fleet.connection.request("POST", "/v1/jobs", self.sent.document)
         if record["state"] == "succeeded":
@@ -350,11 +352,14 @@ class Handle(Generic[R]):
     def record(self, wait: int = 0) -> dict[str, Any] | None:
         """The job's state, progress, steps and errors, or None if the ledger does not have it yet."""
         try:
-            return dict(self.fleet.connection.request("GET", self._path, wait=wait))
+            record = dict(self.fleet.connection.request("GET", self._path, wait=wait))
         except FleetError as error:
             if error.status != 404:
                 raise
             return None
+        if self.sent and "created_at" in record and not self.sent.differs_from(record):
+            self._seen.add(record["created_at"])
+        return record
 
     def cancel(self, reason: str | None = None) -> None:
         """Cancels the job. A handler that runs can still succeed. Raises FleetError if the job has ended."""
@@ -373,6 +378,8 @@ class Handle(Generic[R]):
             "repeat": list(repeat),
             "confirm": confirm,
         }
+        if self.sent and not self._seen:
+            self.record()  # So that `result` does not take the corrected job for another one.
         return dict(self.fleet.connection.request("POST", self._path + "/retry", body))
 
     def signal(self, name: str, payload: object = None, kind: Any = values.OWN_CLASS, *, key: str | None = None) -> None:

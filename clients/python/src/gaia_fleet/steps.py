@@ -507,7 +507,7 @@ class Steps:
         else:
             step = dict(self.attempt.send("step", request, has_grace=action in ("start", "forget")))
         self._is_cancelled = step.pop("cancel", None) is not None
-        self.has_progressed |= has_ended(step) and action not in ("declare", "skip")
+        self.has_progressed |= has_ended(step) and action not in ("declare", "skip", "fail")
         return step
 
 
