@@ -220,3 +220,27 @@ async def nap(params: Params, job: Job) -> None:
         async with job.lock(f"{SUBSYSTEM}/ledger"):
             await job.sleep("nap", DAY)
     await job.step("after", effect, "after")
+
+
+@fleet.job(f"{SUBSYSTEM}.impatient.v1")
+async def impatient(params: Params, job: Job) -> None:
+    async def quote() -> None:
+        limit.reschedule(0)
+        await asyncio.Event().wait()
+
+    with suppress(TimeoutError):
+        async with asyncio.timeout(None) as limit:
+            await job.step("quote", quote)
+    await job.step_at_most_once("charge", effect, "charge")
+    await job.sleep("pause", timedelta(milliseconds=200))
+    await job.step("ship", effect, "ship")
+
+
+@fleet.job(f"{SUBSYSTEM}.slow-undo.v1")
+async def slow_undo(params: Params, job: Job) -> None:
+    async def refund(result: str) -> None:
+        await pack()
+        undo(result)
+
+    await job.step_at_most_once("charge", effect, "charge", undo=Undo(refund, at_most_once=params["once"]))
+    await job.all("both", job.signal("a"), job.signal("b"))

@@ -175,3 +175,24 @@ def test_a_correction_changes_the_key_of_a_step_only_if_it_was_refused(rig: Rig,
     job.result(PATIENCE)
     first, second = rig.events()
     assert (first, second == first, second.startswith("/charge")) == ("/charge", is_same, True)
+
+
+def test_a_step_that_the_handler_has_given_up_is_not_new_in_the_replay(rig: Rig) -> None:
+    assert (end(rig.send("impatient")), rig.events()) == (("succeeded", None), ["charge", "ship"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_once", [False, True])
+def test_a_drain_inside_an_undo_does_not_lose_it(rig: Rig, is_once: bool) -> None:
+    [first] = rig.processes.started
+    waiting(job := rig.send("slow-undo", {"once": is_once})).cancel()
+    rig.wait_for("pack")
+    job.cancel()
+    first.terminate()
+    rig.worker(fleet="orders:fleet")
+    if not is_once:  # The second signal ends the worker at once.
+        until(lambda: "draining" in rig.processes.log(first))
+        first.terminate()
+        rig.wait_for("pack", 2)
+    rig.open()
+    assert (end(job)[0], rig.events()) == ("cancelled", ["charge", *["pack"] * (1 if is_once else 2), "undo charge"])

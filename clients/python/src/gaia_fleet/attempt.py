@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 from typing import Any, Literal
+from weakref import WeakSet
 
 from .connection import in_thread, log, to_json
 from .enqueued import EnqueuedJobs
@@ -87,12 +88,17 @@ def cause_of(error: BaseException) -> BaseException:
 
 
 class Attempt:
+    # Most jobs have no steps, and this state costs as much as a short job. So it is made when the handler needs it.
+    steps: Any = None  # A Steps. Its module imports this one.
+    _record: Record | None = None
+    _tasks: WeakSet[Any] | None = None
+    owner: object = None  # The task or thread of the handler, once that has begun.
+
     def __init__(self, claim: dict[str, Any], definition: Definition, request: Request, draining: threading.Event) -> None:
         self.claim, self.definition, self.draining, self._request = claim, definition, draining, request
         self.identity = {"id": claim["id"], "token": claim["token"]}
         self.stopped: futures.Future[Reason] = futures.Future()
         self.has_ended = False
-        self.record = Record(claim["steps"])
         self.grace_seconds = 2.0  # How long a handler that must stop still waits for the record of a step.
         self.error: BaseException | None = None
         self.progress: dict[str, Any] = {}
@@ -100,6 +106,26 @@ class Attempt:
         self._enqueued: EnqueuedJobs | None = None
         self._lines: deque[dict[str, Any]] = deque(maxlen=LOG_LINES_MAX)
         self._lines_logged = 0
+
+    @property
+    def record(self) -> Record:
+        if self._record is None:
+            with self._lock:
+                self._record = self._record or Record(self.claim["steps"])
+        return self._record
+
+    @property
+    def tasks(self) -> WeakSet[Any]:
+        """Those that the handler has started outside branches and steps."""
+        if self._tasks is None:
+            self._tasks = WeakSet()
+        return self._tasks
+
+    def keep(self, steps: Any) -> Any:
+        """Several threads can come to their first step at once. They all get the same object."""
+        with self._lock:
+            self.steps = self.steps or steps
+            return self.steps
 
     def stop(self, reason: Reason) -> None:
         """Asks the handler to stop. The first reason counts."""

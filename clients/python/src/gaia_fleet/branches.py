@@ -6,6 +6,7 @@ We note the reason here, so the outcome of the attempt does not depend on what t
 """
 
 import asyncio
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -14,7 +15,7 @@ from enum import IntEnum, auto
 from typing import Any
 from weakref import WeakSet
 
-from .attempt import Outcome
+from .attempt import Attempt, Outcome, current
 
 
 class Rank(IntEnum):
@@ -38,6 +39,7 @@ class Ending:
 
 WAITING = Ending(Rank.WAIT, Outcome("suspend", {}))
 STOPPED = Ending(Rank.STOPPED, Outcome("suspend", {}))
+NO_THREAD = Ending(Rank.SNOOZE, Outcome("snooze", {"for_ms": 1}))  # Too many branches hold. The next attempt has room.
 _current: ContextVar["Scope | None"] = ContextVar("scope", default=None)
 
 
@@ -46,7 +48,7 @@ class Scope:
 
     def __init__(self, parent: "Scope | None" = None, step: str | None = None) -> None:
         self.parent, self.step = parent, step
-        self.root: Scope = parent.root if parent else self
+        self.attempt: Attempt | None = parent.attempt if parent else None
         self.owner: object = None  # The task or thread of a branch. Only that one can wait.
         self.endings: list[Ending] = []
         self.names: list[str] = []  # For a branch of a group: the steps and waits that it has reached, also in its own groups.
@@ -54,7 +56,7 @@ class Scope:
         self.locks: list[str] = []
         self.steps: set[Scope] = set()  # The bodies that are in progress directly inside it.
         self.tasks: WeakSet[asyncio.Task[Any]] | None = None  # Those that its code has started.
-        self.holders: list[Scope] = []  # One entry for each step inside it that holds until the replay has gone further.
+        self.holders = 0  # How many steps inside it, however deep, hold until the replay has gone further.
         self.gate: Any = None  # For a branch of `first` that has not reached its wait yet.
 
     def lineage(self) -> Iterator["Scope"]:
@@ -100,23 +102,32 @@ class Scope:
         _current.reset(self._previous)
 
 
-def current_scope() -> Scope | None:
-    return _current.get()
+def note_task(task: asyncio.Task[Any]) -> None:
+    """Notes a new task in the branch whose code has started it."""
+    if (attempt := current.get()) is None or attempt.owner is None:
+        return
+    if (scope := _current.get()) is None or scope.attempt is not attempt:
+        attempt.tasks.add(task)
+    elif scope.step is None:
+        scope.adopt(task)
 
 
 class Branches:
     """Each change is one operation on a list or a set, so the threads of a plain handler need no lock. `notify` follows it."""
 
-    def __init__(self, notify: Callable[[], None]) -> None:
+    def __init__(self, attempt: Attempt, notify: Callable[[], None]) -> None:
         self.root, self._notify = Scope(), notify
+        self.root.attempt, self.root.owner, self.root.tasks = attempt, attempt.owner, attempt.tasks
         self.active = {self.root}  # The bodies in progress, and the branches that have not ended and do not await a group.
         self.holders: list[Scope] = []
         self.detained: list[Scope] = []  # They have parked where a guarded step may lie ahead, for example at a busy lock.
+        self._held: dict[Scope, int] = {}  # The bodies and branches that cannot go on, and for how many holders.
+        self._lock = threading.Lock()
 
     def here(self) -> Scope:
         """A thread that the handler starts has no context, and the task of a library can have that of another job."""
         scope = _current.get()
-        return scope if scope and scope.root is self.root else self.root
+        return scope if scope and scope.attempt is self.root.attempt else self.root
 
     @property
     def ending(self) -> Ending | None:
@@ -124,10 +135,9 @@ class Branches:
 
     @property
     def is_at_rest(self) -> bool:
-        """Whether nothing moves unless a step that holds gives up."""
-        if not all(scope.holders for scope in self.active.copy()):
-            return False
-        return not any(scope.is_parked or scope.is_stopped for scope in self.holders.copy())
+        """Whether each branch and each body holds."""
+        with self._lock:
+            return len(self.active) <= len(self._held) and self.active.copy() <= self._held.keys()
 
     @contextmanager
     def running(self, parent: Scope, step: str) -> Iterator[Scope]:
@@ -143,12 +153,19 @@ class Branches:
 
     @contextmanager
     def holding(self, scope: Scope) -> Iterator[None]:
-        lists = [self.holders, *(one.holders for one in scope.up_to_branch())]
-        for holders in lists:
-            holders.append(scope)
+        def count(change: int) -> None:
+            with self._lock:
+                for one in scope.lineage():
+                    one.holders += change
+                for one in scope.up_to_branch():
+                    if total := self._held.pop(one, 0) + change:
+                        self._held[one] = total
+
+        self.holders.append(scope)
+        count(1)
         self._notify()
         try:
             yield
         finally:
-            for holders in lists:
-                holders.remove(scope)
+            count(-1)
+            self.holders.remove(scope)

@@ -13,7 +13,7 @@ from .branches import STOPPED, WAITING, Ending, Rank, Scope
 from .connection import log
 from .errors import Cancelled, Failure, StepError, Stopped, Suspended
 from .record import Step, has_ended
-from .runtimes import THREADS_PER_JOB, result_of
+from .runtimes import THREADS_PER_JOB, WAITING_THREADS_MAX, result_of
 from .steps import Steps, Wait, may_pass
 
 
@@ -27,6 +27,9 @@ async def run_first(steps: Steps, name: str, codes: Sequence[Any], formerly: str
     with _closing(codes):
         if not codes:
             raise StepError("step.invalid", f"job.first needs at least one branch, and '{name}' has none")
+        if len(codes) > WAITING_THREADS_MAX and not steps.runtime.is_async:
+            advice = f"a plain handler needs a thread for each, and can have {WAITING_THREADS_MAX}; make the handler async"
+            steps.refuse(steps.branches.here(), f"'{name}' has {len(codes)} branches, but {advice}")
         group = await _Group.open(steps, name, "first", codes, formerly)
         return await _First(group).run()
 
@@ -53,8 +56,8 @@ class _Branch:
     async def enter(self, wait: Wait) -> Step:
         """Only the winner of `first` returns from its first wait."""
         group, self.wait = self.group, wait
-        group.runtime.notify()
-        await group.runtime.until(lambda: group.is_released)
+        group.runtime.notify(group)
+        await group.runtime.until(lambda: group.is_released, topic=self)
         if group.winner is self and group.winning_step:
             return group.winning_step
         if group.steps.undo_reason is not None:
@@ -113,16 +116,14 @@ class _Group:
             if self._unfinished:
                 active.discard(self.scope)
             self.is_released = True
-        self.runtime.notify()
+        self.runtime.notify(*self.branches)
 
     async def start(self, on_error: Callable[[_Branch], None]) -> None:
-        active = self.steps.branches.active
-
         def has_room() -> bool:  # A branch that waits for others does not count, because it can need one that has not begun.
-            return sum(one.scope in active and not one.scope.holders for one in self.running.copy()) < THREADS_PER_JOB
+            return sum(not one.scope.holders for one in self.running.copy()) < THREADS_PER_JOB
 
         for branch in self.branches:
-            if not self.runtime.is_async:
+            if not self.runtime.is_async and not branch.scope.gate:  # All branches of `first` must come to their waits.
                 await self.runtime.until(has_room)
             self.running.add(branch)
             try:
@@ -172,7 +173,7 @@ class _Group:
             self.running.discard(branch)
             branch.has_ended = True
             self._unfinished -= 1
-        self.runtime.notify()
+        self.runtime.notify(self)
 
     async def join(self) -> None:
         def interrupt() -> list[object]:
@@ -180,7 +181,7 @@ class _Group:
             return [branch.scope.owner for branch in self.running if branch.scope.owner]
 
         try:
-            await self.runtime.join(lambda: not self._unfinished, interrupt)
+            await self.runtime.join(lambda: not self._unfinished, interrupt, self)
         finally:
             for branch in self.branches:
                 for ending in branch.scope.endings:  # If the group stops, the ledger withdraws a step that must run again.
@@ -223,7 +224,7 @@ class _All:
         if self.failed[0] is branch:
             for other in self.group.branches:
                 other.scope.must_stop = other is not branch
-            self.group.runtime.notify()
+            self.group.steps.holds.wake(self.group.scope)
 
     async def run(self) -> tuple[Any, ...]:
         group = self.group
@@ -247,7 +248,7 @@ class _All:
         group, steps, scope = self.group, self.group.steps, self.group.scope
         if failed.scope.endings:
             await group.park(failed.scope.endings)
-        if any(ending.rank in (Rank.SKIP, Rank.REFUSAL) for ending in scope.root.endings):
+        if any(ending.rank in (Rank.SKIP, Rank.REFUSAL) for ending in steps.branches.root.endings):
             raise Suspended  # The code does not fit the record, or has a wrong form, so nothing must change.
         if scope.is_stopped and not (group.is_settled and failed.error is not None):
             await group.park([STOPPED])
@@ -274,7 +275,7 @@ class _First:
             branch.scope.gate = branch
         await group.start(lambda _: None)
         try:
-            await group.runtime.until(lambda: all(branch.wait or branch.has_ended for branch in group.branches))
+            await group.runtime.until(lambda: all(branch.wait or branch.has_ended for branch in group.branches), topic=group)
             await self.decide()
         finally:
             for branch in group.branches:

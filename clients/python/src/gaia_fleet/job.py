@@ -58,9 +58,13 @@ class PlainJob(JobFacts):
 
     def __init__(self, attempt: Attempt, hooks: Sequence[Hooks], runtime: Runtime | None = None) -> None:
         super().__init__(attempt)
-        self._hooks = hooks
-        self._steps = Steps(attempt, hooks, runtime or Threads(attempt))
+        self._hooks, self._runtime = hooks, runtime
         self._held: set[tuple[str, str]] = set()
+
+    @property
+    def _steps(self) -> Steps:
+        attempt = self._attempt
+        return cast(Steps, attempt.steps or attempt.keep(Steps(attempt, self._hooks, self._runtime or Threads(attempt))))
 
     def step(
         self, name: str, body: Callable[[*Ts], T], /, *arguments: *Ts, undo: Undoing[T] = None, **options: Unpack[StepOptions]
@@ -170,11 +174,12 @@ class PlainJob(JobFacts):
         They start only when this job has succeeded or waits in a step.
         `before` names a job that waits for this one, and must wait for the children too.
         """
-        step = self._steps.branches.here().step
-        if self._steps.undo_reason is not None and step is None:
+        step = self._steps.branches.here().step if self._attempt.steps else None
+        is_winding_down = self._attempt.claim.get("undo_reason") is not None
+        if is_winding_down and step is None:
             return [job.id for job in jobs]  # This replay only looks for undos.
         order: dict[str, Any] = {"after": list(after)} if after else {}
-        if step is not None and self._steps.undo_reason is None:
+        if step is not None and not is_winding_down:
             order["within"] = step  # A retry that keeps the step keeps these children, even with another payload.
         if before is not None:
             order |= {"job": before} if isinstance(before, str) else before
@@ -260,7 +265,10 @@ class Job(JobFacts):
         super().__init__(attempt)
         self._tasks = Tasks(attempt, start_body)
         self._plain = PlainJob(attempt, hooks, self._tasks)
-        self._steps = self._plain._steps
+
+    @property
+    def _steps(self) -> Steps:
+        return self._plain._steps
 
     @overload
     async def step(

@@ -37,7 +37,7 @@ class Record:
         self.flaws: list[StepError] = []  # What does not fit the record. The handler can catch them, but a test must know.
         self.has_passed_insertion = False  # A step that a deploy has inserted comes first, so recorded ones can follow it.
         self._nested: dict[str, list[str]] = {}
-        self._users: dict[str, object] = {}
+        self._users: dict[str, set[str]] = {}  # For each name, all names of the step that has taken it.
         for name, step in steps.items():
             if step.get("guarded"):
                 self.unreached.add(name)
@@ -81,8 +81,8 @@ class Record:
         """Reserves the name for one use in this attempt. Returns the name in the ledger, and what is recorded under it."""
         for one in (name,) if formerly is None else (name, formerly):
             check_name(one)
-        recorded, user = self.resolve(name, formerly), object()
-        for one in {name, recorded}:
+        recorded = self.resolve(name, formerly)
+        for one in (user := {name, recorded}):
             if self._users.setdefault(one, user) is not user:
                 raise StepError("step.repeated", f"the step '{one}' was used twice in one attempt; give each step its own name")
         if recorded != name:
@@ -98,9 +98,8 @@ class Record:
 
     def release(self, name: str) -> None:
         """The handler has interrupted the step, for example with a timeout, and can try it again."""
-        user = self._users.get(name)
-        for one in [one for one, other in self._users.copy().items() if other is user]:
-            del self._users[one]
+        for one in self._users.get(name, ()):
+            self._users.pop(one, None)
 
     def flaw(self, code: str, message: str) -> StepError:
         self.flaws.append(error := StepError(code, message))

@@ -1,6 +1,7 @@
 """Runs the handler of one attempt inside the hooks, and yields its outcome. Workers and tests share these rules."""
 
 import asyncio
+import threading
 from collections.abc import Sequence
 from concurrent.futures import Future
 from contextlib import suppress
@@ -48,14 +49,22 @@ async def _handle(attempt: Attempt, job: Job | PlainJob) -> Outcome:
         parameters = values.decode(definition.parameters, attempt.claim["payload"], "parameters")
     except BaseException as error:
         raise Failure(text(error), kind="permanent", code="payload.invalid") from error
-    handler = partial(job._steps.run, job, partial(definition.handler, parameters, job))
+    is_winding_down = attempt.claim.get("undo_reason") is not None
     if isinstance(job, Job):
-        output, raised = await job._tasks.run(handler)
+        handler = partial(definition.handler, parameters, job)
+        output, raised = await job._tasks.run((lambda: job._steps.wind_down(job, handler)) if is_winding_down else handler)
         if raised is not None:
             raise raised
     else:
-        output = await handler()
-    if job._steps.branches.ending:
+        attempt.owner = threading.current_thread()
+        try:
+            if is_winding_down:
+                await job._steps.wind_down(job, partial(definition.handler, parameters, job))
+            output = definition.handler(parameters, job)
+        finally:
+            if attempt.steps:
+                await attempt.steps.leave()
+    if attempt.steps and attempt.steps.branches.ending:
         raise Suspended
     try:
         data = values.encode(definition.output, output, "output", values.RESULT_DEPTH_MAX)
@@ -77,8 +86,8 @@ async def _despite_cancellation(work: Future[None]) -> None:
 
 def _conclude(attempt: Attempt, job: Job | PlainJob, error: BaseException) -> Outcome:
     """Logs an error if the job will not run again by itself, and a warning if it will be retried."""
-    steps, cause = job._steps, cause_of(error)
-    outcome, ending = attempt.outcome_of(cause), steps.branches.ending
+    steps, cause = attempt.steps, cause_of(error)
+    outcome, ending = attempt.outcome_of(cause), steps.branches.ending if steps else None
     is_unsafe = isinstance(cause, Failure) and cause.kind == "unsafe"
     # After a branch has parked, the handler's error does not count. But a stop may have interrupted another branch.
     if ending and not is_unsafe and (ending.rank <= Rank.REFUSAL or not attempt.stopped.done()):
@@ -87,13 +96,12 @@ def _conclude(attempt: Attempt, job: Job | PlainJob, error: BaseException) -> Ou
             error = cause = ending.error
     attempt.error = cause
     kind, reason = outcome.members.get("kind"), outcome.members.get("message", "it has stopped in an at-most-once step")
-    is_last = ending is None and (1 if steps.has_progressed else job.attempt) >= attempt.claim["max_attempts"]
-    if kind == "unsafe" or steps.started:
+    is_last = ending is None and (1 if steps and steps.has_progressed else job.attempt) >= attempt.claim["max_attempts"]
+    if kind == "unsafe" or (steps and steps.started):
         log.error("%s is indeterminate, and waits for an operator: %s", job.id, reason, exc_info=error)
     elif (kind == "permanent" and not isinstance(cause, Cancelled)) or (kind == "transient" and is_last):
-        log.error(
-            "%s %s: %s", job.id, "is discarded" if steps.undo_reason is None else "cannot wind down", reason, exc_info=error
-        )
+        verdict = "is discarded" if attempt.claim.get("undo_reason") is None else "cannot wind down"
+        log.error("%s %s: %s", job.id, verdict, reason, exc_info=error)
     else:
         if ending and outcome is ending.outcome and ending.rank is Rank.RETRY:
             log.warning(

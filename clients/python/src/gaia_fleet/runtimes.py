@@ -13,7 +13,7 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, ExitStack, asynccontextmanager, contextmanager, nullcontext, suppress
 from contextvars import ContextVar, copy_context
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Protocol, TypeVar, cast
 
 from . import strays, threads
@@ -26,7 +26,7 @@ T = TypeVar("T")
 Result = tuple[Any, BaseException | None]  # An output or an error.
 Condition = Callable[[], object]
 THREADS_PER_JOB = 32
-_first_wait = threading.Lock()
+WAITING_THREADS_MAX = 256  # How many branches of a plain handler can wait for other branches. Each needs a thread.
 _is_protected = ContextVar("is_protected", default=False)  # The work has begun, and goes on after the handler has returned.
 
 
@@ -52,11 +52,17 @@ class Runtime(Protocol):
     def me(self) -> object:
         """The current task or thread."""
 
-    def notify(self) -> None:
-        """Lets each `until` check its condition again."""
+    def notify(self, *topics: object) -> None:
+        """Lets each `until` with one of these topics, or with none, check its condition again."""
 
-    async def until(self, condition: Condition, seconds: float | None = None) -> bool:
-        """Returns False if the time is over first."""
+    async def until(self, condition: Condition, seconds: float | None = None, *, topic: object = None) -> bool:
+        """Returns False if the time is over first.
+
+        Thousands of branches can wait at once, and without topics each change would wake them all. A stop wakes every topic.
+        """
+
+    async def turn(self) -> Callable[[], None]:
+        """Waits until a step that needs a thread can begin. Returns a function that ends the turn, and can be called twice."""
 
     async def blocking(self, function: Callable[[], T], *, keeps_result: bool = False) -> T:
         """Calls a function that blocks. With `keeps_result`, a cancellation takes effect only at the next `await`."""
@@ -64,13 +70,13 @@ class Runtime(Protocol):
     async def call(self, code: Any) -> Any:
         """Runs a handler or a branch here."""
 
-    async def body(self, body: Callable[[], Any], around: Callable[[], HookScope]) -> Any:
-        """Runs the body of a step."""
+    async def body(self, body: Callable[[], Any], around: Callable[[], HookScope], end_turn: Callable[[], None]) -> Any:
+        """Runs the body of a step, and ends its turn when it needs no thread any more."""
 
     def spawn(self, work: Callable[[], Awaitable[None]]) -> None:
         """Starts a branch."""
 
-    async def join(self, have_ended: Condition, owners: Callable[[], list[object]]) -> None:
+    async def join(self, have_ended: Condition, owners: Callable[[], list[object]], topic: object) -> None:
         """Waits for branches. A cancellation goes to their `owners`, and is raised when they have ended."""
 
     async def shield(self, run: Callable[[Condition], Awaitable[T]], is_nested: bool) -> T:
@@ -87,24 +93,26 @@ class Threads:
     is_async = False
 
     def __init__(self, attempt: Attempt) -> None:
-        self._attempt = attempt
-        self._changed: threading.Condition | None = None  # Most jobs never wait, and it costs as much as a short job.
+        self._lock = threading.RLock()
+        self._topics: dict[object, threading.Condition] = {}
+        attempt.stopped.add_done_callback(lambda _: self.notify(*self._topics.copy()))
 
     def me(self) -> object:
         return threading.current_thread()
 
-    def notify(self) -> None:
-        if self._changed:
-            with self._changed:
-                self._changed.notify_all()
+    def notify(self, *topics: object) -> None:
+        with self._lock:
+            for topic in (None, *topics):
+                if changed := self._topics.get(topic):
+                    changed.notify_all()
 
-    async def until(self, condition: Condition, seconds: float | None = None) -> bool:
-        with _first_wait:
-            if not (changed := self._changed):
-                changed = self._changed = threading.Condition()
-                self._attempt.stopped.add_done_callback(lambda _: self.notify())
-        with changed:
+    async def until(self, condition: Condition, seconds: float | None = None, *, topic: object = None) -> bool:
+        with self._lock:
+            changed = self._topics.get(topic) or self._topics.setdefault(topic, threading.Condition(self._lock))
             return bool(changed.wait_for(condition, seconds))
+
+    async def turn(self) -> Callable[[], None]:
+        return lambda: None
 
     async def blocking(self, function: Callable[[], T], *, keeps_result: bool = False) -> T:
         return function()
@@ -112,15 +120,15 @@ class Threads:
     async def call(self, code: Any) -> Any:
         return code()
 
-    async def body(self, body: Callable[[], Any], around: Callable[[], HookScope]) -> Any:
+    async def body(self, body: Callable[[], Any], around: Callable[[], HookScope], end_turn: Callable[[], None]) -> Any:
         with around():
             return body()
 
     def spawn(self, work: Callable[[], Awaitable[None]]) -> None:
         OwnThread(target=copy_context().run, args=[lambda: finish(cast(Any, work()))], daemon=True).start()
 
-    async def join(self, have_ended: Condition, owners: Callable[[], list[object]]) -> None:
-        await self.until(have_ended)
+    async def join(self, have_ended: Condition, owners: Callable[[], list[object]], topic: object) -> None:
+        await self.until(have_ended, topic=topic)
 
     async def shield(self, run: Callable[[Condition], Awaitable[T]], is_nested: bool) -> T:
         return await run(lambda: False)
@@ -139,13 +147,22 @@ class Tasks:
 
     def __init__(self, attempt: Attempt, start_body: threads.Start) -> None:
         self._attempt, self._start_body = attempt, start_body
-        self._free_threads = asyncio.Semaphore(THREADS_PER_JOB)
         self._busy: list[asyncio.Task[Any]] = []
         self._holders: list[asyncio.Task[Any]] = []  # The tasks that hold a lock or a permit.
         self._own: set[asyncio.Task[Any]] = set()  # The loop does not keep its tasks alive.
         self._reapers: dict[object, asyncio.Task[None]] = {}
-        self._changed = asyncio.Event()
+        self._topics: dict[object, asyncio.Event] = {}
         self._has_returned = False
+
+    # Most jobs need neither of these.
+
+    @cached_property
+    def _free_threads(self) -> asyncio.Semaphore:
+        return asyncio.Semaphore(THREADS_PER_JOB)
+
+    @cached_property
+    def _turns(self) -> asyncio.Semaphore:
+        return asyncio.Semaphore(THREADS_PER_JOB)
 
     async def run(self, handler: Callable[[], Awaitable[Any]]) -> Result:
         """Returns the handler's output or error, when none of its steps is in progress any more."""
@@ -155,17 +172,21 @@ class Tasks:
         def cancel() -> None:
             for one in {task, *self._busy}:
                 one.cancel()
-            self.notify()
+            self.notify(*self._topics)
 
         self._attempt.stopped.add_done_callback(lambda _: loop.call_soon_threadsafe(cancel))
+        self._attempt.owner = task
         result = await result_of(handler)
         self._has_returned = True
+        if self._attempt.steps:
+            await self._attempt.steps.leave()
         for reaper in self._reapers.values():
             reaper.cancel()
         while self._busy:  # After an error, `asyncio.gather` leaves its other tasks running.
             with suppress(asyncio.CancelledError):
                 await self.until(lambda: not self._busy)
-        while holders := {one for one in self._holders if one is not task and not one.done()}:  # Locks end with the claim.
+        # Locks end with the claim.
+        while self._holders and (holders := {one for one in self._holders if one is not task and not one.done()}):
             for holder in holders:
                 holder.cancel()
             with suppress(asyncio.CancelledError):
@@ -175,16 +196,23 @@ class Tasks:
     def me(self) -> object:
         return asyncio.current_task()
 
-    def notify(self) -> None:
-        self._changed.set()
+    def notify(self, *topics: object) -> None:
+        for topic in (None, *topics):
+            if changed := self._topics.pop(topic, None):
+                changed.set()
 
-    async def until(self, condition: Condition, seconds: float | None = None) -> bool:
+    async def until(self, condition: Condition, seconds: float | None = None, *, topic: object = None) -> bool:
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while not condition():
-                    self._changed.clear()
-                    await self._changed.wait()
+                    await self._topics.setdefault(topic, asyncio.Event()).wait()
         return bool(condition())
+
+    async def turn(self) -> Callable[[], None]:
+        await self._turns.acquire()
+        turn = ExitStack()
+        turn.callback(self._turns.release)
+        return turn.close
 
     async def blocking(self, function: Callable[[], T], *, keeps_result: bool = False, start: threads.Start = threads.start) -> T:
         """A thread cannot be cancelled. So a cancelled task waits for it, and the worker knows that the job still runs."""
@@ -213,16 +241,20 @@ class Tasks:
         output = code() if callable(code) else code
         return await output if inspect.isawaitable(output) else output
 
-    async def body(self, body: Callable[[], Any], around: Callable[[], HookScope]) -> Any:
+    async def body(self, body: Callable[[], Any], around: Callable[[], HookScope], end_turn: Callable[[], None]) -> Any:
         def run() -> Any:
             with around():
                 return body()
 
         if inspect.iscoroutinefunction(body):
+            end_turn()
             with around():
                 return await body()
         # A result that arrives despite a cancellation is still recorded.
-        output = await self.blocking(run, keeps_result=True, start=self._start_body)
+        try:
+            output = await self.blocking(run, keeps_result=True, start=self._start_body)
+        finally:
+            end_turn()
         if inspect.isawaitable(output):
             self._attempt.check()
             with around():
@@ -238,11 +270,11 @@ class Tasks:
         task.add_done_callback(self._own.discard)
         return task
 
-    async def join(self, have_ended: Condition, owners: Callable[[], list[object]]) -> None:
+    async def join(self, have_ended: Condition, owners: Callable[[], list[object]], topic: object) -> None:
         is_cancelled = False
         while not have_ended():
             try:
-                await self.until(have_ended)
+                await self.until(have_ended, topic=topic)
             except asyncio.CancelledError:
                 is_cancelled = True
                 for owner in owners():
@@ -282,7 +314,7 @@ class Tasks:
         finally:
             _is_protected.reset(previous)
             self._busy.remove(task)
-            self._changed.set()
+            self.notify()
 
     def interrupt(self, owner: object, is_idle: Condition) -> None:
         async def reap() -> None:

@@ -11,7 +11,7 @@ import asyncio
 import inspect
 import itertools
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
@@ -22,10 +22,11 @@ from typing_extensions import Format, get_annotations
 
 from . import strays, values
 from .attempt import Attempt, JobFacts, Outcome, cause_of, describe, failed, is_postponement
-from .branches import STOPPED, WAITING, Branches, Ending, Rank, Scope
+from .branches import NO_THREAD, STOPPED, WAITING, Branches, Ending, Rank, Scope
 from .connection import log
 from .declarations import Undo, check_options, retry_policy
 from .errors import Cancelled, Failure, StepError, StepFailed, Stopped, Suspended
+from .holds import Holds
 from .hooks import Hooks, around, around_send
 from .options import NewJob, milliseconds
 from .record import DONE, UNDO, Registration, Step, check_name, has_ended
@@ -47,6 +48,8 @@ class Body:
     policy: dict[str, Any]
     undo: dict[str, str] = field(default_factory=dict)
     within: dict[str, str] = field(default_factory=dict)
+    end_turn: Callable[[], None] = lambda: None
+    has_row: bool = False
     use: int | None = None  # Set while the fleet may have its `start`.
 
 
@@ -63,7 +66,7 @@ class Steps:
 
     def __init__(self, attempt: Attempt, hooks: Sequence[Hooks], runtime: Runtime) -> None:
         self.attempt, self.record, self.runtime, self._hooks = attempt, attempt.record, runtime, hooks
-        self.branches = Branches(runtime.notify)
+        self.branches = Branches(attempt, runtime.notify)
         self.undo_reason: str | None = attempt.claim.get("undo_reason")
         self.started: set[str] = set()  # The at-most-once steps that have no result yet.
         self.has_progressed = False  # A step has ended, so the fleet counts the attempts from 1 again.
@@ -71,26 +74,24 @@ class Steps:
         self._has_foreign_steps = False  # A task or thread that is no branch has used a step.
         self._is_cancelled = False  # The answer to the last request has said so.
         self._reached = 0
+        self.holds = Holds(attempt, self.branches, runtime, self._has_strays)
+        self._abandoned: dict[str, dict[str, str]] = {}  # The steps that have ended without a row, each with its `within`.
 
     # The handler
 
-    async def run(self, job: JobFacts, handler: Callable[[], Any]) -> Any:
+    async def leave(self) -> None:
+        """The handler has ended."""
         root = self.branches.root
-        root.owner = self.runtime.me()
-        with root:
-            try:
-                return await (self.runtime.call(handler) if self.undo_reason is None else self._wind_down(job, handler))
-            finally:
-                self.branches.active.discard(root)
-                self.runtime.notify()
-                if root.steps and not self.runtime.is_async:  # The handler has left a thread behind. `Tasks` waits by itself.
-                    await self.runtime.until(lambda: not root.steps)
+        self.branches.active.discard(root)
+        self.runtime.notify()
+        if root.steps and not self.runtime.is_async:  # The handler has left a thread behind. `Tasks` waits by itself.
+            await self.runtime.until(lambda: not root.steps)
 
-    async def _wind_down(self, job: JobFacts, handler: Callable[[], Any]) -> NoReturn:
+    async def wind_down(self, job: JobFacts, handler: Callable[[], Any]) -> NoReturn:
         record, root = self.record, self.branches.root
         if not record.has_all_undos:
             _, error = await result_of(partial(self.runtime.call, handler))
-            if not record.has_all_undos and await self._has_strays():  # `gather` leaves its other tasks running.
+            if not record.has_all_undos and self._has_strays([root]):  # `gather` leaves its other tasks running.
                 await self.runtime.until(lambda: record.has_all_undos, strays.PATIENCE_SECONDS)
             self.attempt.check()
             if error is not None and (isinstance(error, KeyboardInterrupt) or (not record.has_all_undos and may_pass(error))):
@@ -127,10 +128,31 @@ class Steps:
         self.refuse_before_wait(scope, name)
         name, step = await self.reach(scope, name, "step", options.get("formerly"), undo, kind)
         if step is None or not has_ended(step):
-            await self.admit(scope, name, options.get("inserted", False))
             within = {} if scope.step is None else {"within": scope.step}
-            step = await self._run(job, scope, Body(name, function, kind, is_repeatable, policy, self._undo_member(undo), within))
+            body = Body(name, function, kind, is_repeatable, policy, self._undo_member(undo), within)
+            self._abandoned.pop(name, None)
+            try:
+                await self._admit_body(scope, body, options.get("inserted", False))
+                step = await self._run(job, scope, body)
+            except (asyncio.CancelledError, StepError):
+                has_no_row = is_repeatable and undo is None and not body.has_row and self.record.is_new(name)
+                if has_no_row and self.attempt.definition.repeatable and not self.record.unreached:
+                    self._abandoned[name] = within
+                raise
+            finally:
+                body.end_turn()
         return self.record.result(name, step, kind)
+
+    async def _admit_body(self, scope: Scope, body: Body, is_inserted: bool) -> None:
+        """A step that waits for a thread has not begun. So it is not in doubt after a crash, and a stop keeps it from running."""
+        try:
+            await self.admit(scope, body.name, is_inserted)
+            if self.runtime.is_async and (body.undo or not body.is_repeatable or not inspect.iscoroutinefunction(body.function)):
+                body.end_turn = await self.runtime.turn()
+                await self.admit(scope, body.name, is_inserted)
+        except asyncio.CancelledError:
+            self.record.release(body.name)
+            raise
 
     async def _run(self, job: JobFacts, scope: Scope, body: Body) -> Step:
         """Returns the step when it has ended."""
@@ -162,7 +184,7 @@ class Steps:
             began = time.monotonic()
             with inside:
                 hooks = partial(around, self._hooks, lambda hook: hook.step(job, body.name))
-                output, error = await result_of(partial(self.runtime.body, body.function, hooks))
+                output, error = await result_of(partial(self.runtime.body, body.function, hooks, body.end_turn))
             if inside.endings:  # A step inside it has parked.
                 if not body.is_repeatable:
                     inside.park(Ending(Rank.INDETERMINATE, indeterminate(body.name, "a step inside it must run again"), error))
@@ -216,6 +238,7 @@ class Steps:
                 raise
             reason = f"the result of the step '{name}' must fit limits.output_bytes and a request: {error}"
             raise StepError("step.invalid", reason) from error
+        body.has_row = True
         self.started.discard(name)
         return step
 
@@ -238,6 +261,7 @@ class Steps:
         kind, code, message = describe(error)
         members = failed(kind, code, message).members | body.policy | body.within
         step = self.ask("fail", name, **members, had_no_effect=had_no_effect)
+        body.has_row = True
         if step["state"] == "started":
             self.started.add(name)
             inside.park(Ending(Rank.INDETERMINATE, indeterminate(name, f"{message} ({code})"), error))
@@ -376,13 +400,14 @@ class Steps:
         """Returns only if a step or a wait without a recorded end can go ahead."""
         record = self.record
         if self.undo_reason is not None:
-            if not scope.gate and await self._has_strays():  # A TaskGroup would cancel them before they have found their undos.
-                await self._hold(scope, lambda: record.has_all_undos)
+            # A TaskGroup would cancel its other tasks before they have found their undos.
+            if not scope.gate and self._has_strays(scope.lineage()):
+                await self.holds.hold(scope, name, lambda: record.has_all_undos)
             raise Cancelled(self.undo_reason)
         self.record.has_passed_insertion |= is_inserted and record.is_new(name)
         must_hold = bool(record.unreached) and record.is_new(name) and not is_inserted
-        if must_hold:
-            await self._hold(scope, lambda: not record.unreached)
+        if must_hold and not await self.holds.hold(scope, name, lambda: not record.unreached):
+            await self.park(scope, NO_THREAD)
         if scope.step is None:
             self._stop_if_cancelled()
         self.check(scope)
@@ -398,6 +423,10 @@ class Steps:
             outcome = failed("unsafe", "step.skipped", self.explain_skip(unreached[0], name), step=unreached[0])
             self._end_attempt(scope, Ending(Rank.SKIP, outcome))
             raise Suspended
+        # The handler goes on without these, for example after its own timeout. Without a row, a replay would take them for new.
+        for other in list(self._abandoned):
+            if (within := self._abandoned.pop(other, None)) is not None:
+                await self.runtime.blocking(partial(self.ask, "start", other, use=next(self.uses), repeatable=True, **within))
 
     def explain_skip(self, skipped: str, new: str) -> str:
         return (
@@ -407,26 +436,11 @@ class Steps:
             f"gaia job resolve {self.attempt.claim['id']} --step {skipped} --as skipped"
         )
 
-    async def _hold(self, scope: Scope, is_met: Condition) -> None:
-        """Lets the other branches replay, until the condition is met or none of them can meet it any more."""
-
-        def is_released() -> bool:
-            return bool(is_met()) or scope.is_parked or scope.is_stopped or self.attempt.stopped.done()
-
-        with self.branches.holding(scope):
-            while not is_released():
-                await self.runtime.until(lambda: is_released() or self.branches.is_at_rest)
-                if is_released() or not await self._has_strays():
-                    return
-                if not await self.runtime.until(lambda: is_released() or not self.branches.is_at_rest, strays.PATIENCE_SECONDS):
-                    return
-
-    async def _has_strays(self) -> bool:
+    def _has_strays(self, scopes: Iterable[Scope]) -> bool:
         """Whether tasks or threads that are no branches may still reach steps."""
         if self._has_foreign_steps:
             return True
         if self.runtime.is_async:
-            scopes = {one for scope in self.branches.active for one in scope.lineage()}
             return strays.live_task(self.attempt, scopes) is not None
         return strays.live_thread(self.attempt, self.branches.root.owner, seconds=0) is not None
 
@@ -442,7 +456,7 @@ class Steps:
 
     async def suspend(self, scope: Scope) -> NoReturn:
         """The scope has parked. A TaskGroup would cancel the steps beside this one, so we let them end first."""
-        self.runtime.notify()
+        self.holds.wake(scope)
         if scope.step is None and self.runtime.me() is not scope.owner:
             self.runtime.interrupt(scope.owner, lambda: not scope.steps)
         if scope.steps:
@@ -454,7 +468,7 @@ class Steps:
         root = self.branches.root
         scope.park(ending)
         root.park(ending)
-        self.runtime.notify()
+        self.holds.wake(root)
         self.runtime.interrupt(root.owner, lambda: not any(one.steps for one in self.branches.active))
 
     # Forms that would lose a branch or a lock

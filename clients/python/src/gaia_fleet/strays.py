@@ -2,7 +2,8 @@
 
 A wait ends the attempt. A task that the handler has started beside it could then run no more steps, so we refuse the wait.
 But libraries start tasks too, for example when a pool opens its first connection. So a task counts only if it can reach the job:
-through its variables, closures, containers, and objects of the application's classes. We do not look inside a library's objects.
+through its variables, closures, containers, and objects of the application's classes. Of a library's objects, we look only
+at the attributes of the one whose method is running.
 
 asyncio has no public way to ask for time limits and task groups. So this reads private attributes, each with a default.
 If a version of Python lacks one, a mistake is missed, and nothing fails.
@@ -21,15 +22,15 @@ from concurrent.futures import thread as pool_thread
 from contextlib import suppress
 from functools import partial
 from itertools import islice
-from queue import SimpleQueue
+from queue import Queue, SimpleQueue
 from typing import Any
 
 from .attempt import Attempt, JobFacts
-from .branches import Scope, current_scope
+from .branches import Scope, note_task
 from .connection import OwnThread
 
 PATIENCE_SECONDS = 2.0  # How long we wait for tasks and threads whose progress we cannot see.
-EXIT_SECONDS = 0.1  # A thread that has just handed over its result needs a moment to end.
+EXIT_SECONDS = 1.0  # A thread that has just handed over its result needs a moment to end, and longer on a busy machine.
 OBJECTS_MAX = 5000  # For each task or thread. The search takes the nearest objects first.
 ITEMS_MAX = 200  # For each container.
 _LIBRARIES = (sysconfig.get_path("stdlib"), "<frozen ")
@@ -55,9 +56,12 @@ class _Factory:
     def __call__(self, loop: asyncio.AbstractEventLoop, coroutine: Any, /, **options: Any) -> asyncio.Task[Any]:
         task: asyncio.Task[Any]
         task = self._previous(loop, coroutine, **options) if self._previous else asyncio.Task(coroutine, loop=loop, **options)
-        if (scope := current_scope()) and scope.step is None:
-            scope.adopt(task)
+        note_task(task)
         return task
+
+    def __getattr__(self, name: str) -> Any:
+        """Sentry marks its factory. If it did not see the mark it would wrap us again, and we it, without end."""
+        return getattr(self._previous, name)
 
 
 def watch(loop: asyncio.AbstractEventLoop) -> None:
@@ -75,6 +79,8 @@ def live_task(attempt: Attempt, scopes: Iterable[Scope]) -> str | None:
     search = _Search(attempt)
     for task in [task for scope in scopes for task in scope.tasks or () if not task.done() and not task.cancelling()]:
         coroutine: Any = task.get_coro()
+        if _awaits_work(coroutine):
+            continue
         if search.reaches_job([coroutine]) or (
             _is_in_group(task) and search.is_application(getattr(coroutine, "cr_frame", None))
         ):
@@ -105,6 +111,15 @@ def has_time_limit(tasks: list[object]) -> bool:
     return any(isinstance(owner, asyncio.Timeout) and getattr(owner, "_task", None) in tasks for owner in owners)
 
 
+def _awaits_work(coroutine: Any) -> bool:
+    """A consumer of an empty queue loses nothing, although its variables can still hold its last item."""
+    while type(coroutine) is types.CoroutineType:
+        if coroutine.cr_code is asyncio.Queue.get.__code__ and coroutine.cr_frame:
+            return bool(coroutine.cr_frame.f_locals["self"].empty())
+        coroutine = coroutine.cr_await
+    return False
+
+
 def _is_in_group(task: asyncio.Task[Any]) -> bool:
     """A TaskGroup cancels its tasks when the wait raises Suspended, so they are lost even if they do not use the job."""
     callbacks = getattr(task, "_callbacks", None) or ()
@@ -116,8 +131,10 @@ class _Search:
         self._attempt = attempt
         self._package = (getattr(attempt.definition.handler, "__module__", None) or "").partition(".")[0]
 
-    def _is_own_module(self, name: str) -> bool:
+    def _is_own_module(self, name: object) -> bool:
         """The application can be installed like a library, so the package of the handler always counts."""
+        if not isinstance(name, str):  # The `__module__` of a proxy class, or of Cython's functions, is a descriptor.
+            return False
         path = getattr(sys.modules.get(name), "__file__", None) or "<frozen "
         is_library = path.startswith(_LIBRARIES) or "/site-packages/" in path or "/dist-packages/" in path
         package = name.partition(".")[0]
@@ -132,6 +149,8 @@ class _Search:
         while frame:
             if frame.f_code is asyncio.BaseEventLoop.run_forever.__code__:
                 return []  # It runs the tasks of handlers, or of a test.
+            if frame.f_code is Queue.get.__code__ and "item" not in (own := frame.f_locals) and own["self"].empty():
+                return []  # As in `_awaits_work`.
             if frame.f_globals is vars(pool_thread) or self.is_application(frame):
                 found += list(frame.f_locals.values())
             frame = frame.f_back
@@ -152,6 +171,10 @@ class _Search:
     def _parts(self, one: Any) -> Iterator[object]:
         """This runs no code of the object. `isinstance` would ask a lazy proxy for its class, and so load it."""
         kind = type(one)
+        if kind is types.CoroutineType and one.cr_frame:  # The method of a library's object that was given the job.
+            for part in gc.get_referents(one.cr_frame.f_locals.get("self")):
+                members = list(islice(part.values(), ITEMS_MAX)) if type(part) is dict else [part]
+                yield from (member for member in members if issubclass(type(member), JobFacts))
         if issubclass(kind, dict):
             yield from islice(dict.values(one), ITEMS_MAX)
         elif kind in _CONTAINERS:
@@ -160,5 +183,5 @@ class _Search:
             yield from (one.__closure__, one.__defaults__, one.__kwdefaults__)
         elif kind is getattr(pool_thread, "_WorkItem", None):
             yield from () if one.future.done() else gc.get_referents(one)
-        elif kind in _TRANSPARENT or (not issubclass(kind, type) and self._is_own_module(kind.__module__)):
+        elif kind in _TRANSPARENT or (not issubclass(kind, type) and self._is_own_module(getattr(kind, "__module__", None))):
             yield from gc.get_referents(one)
