@@ -288,6 +288,8 @@ class Model:
     def _revive(self, caller: Job, child: Job, can_have_failed: bool, version: int) -> None:
         """Rule 2: a child that was cancelled only because of one caller runs again for another, and leaves a cancelled run."""
         runs_again = (can_have_failed or self._is_orphan(child)) and not self._child_objection(child)
+        if runs_again and can_have_failed and caller.is_undoing and self._is_run_cancelled(caller, is_cleanup=True):
+            raise Undecided("an undo leaves a run that was cancelled with its clean-up only after an operator's retry")
         moves = (runs_again or not child.has_ended) and self._can_inherit(caller, child)
         family = self._move(child, caller) if moves else []
         if runs_again:

@@ -119,7 +119,7 @@ extension RetryAdvice {
                 ? "Fix the cause and retry the job, or undo the step by hand."
                 : "Deploy code that declares that undo and retry the job, or undo the step by hand."
             options = [
-                try await retryCommand(job).map { "To try again: \($0)" },
+                try await wayToUndoAgain(job),
                 "If you have undone it by hand: \(resolve(StepUndo.prefix + step, as: "succeeded"))",
                 "If it needs no undo: \(resolve(step, as: "skipped"))",
             ]
@@ -149,6 +149,14 @@ extension RetryAdvice {
         }
         if !namesCommands { options = [] }
         return JobExplainer.joined([first] + options.compactMap { $0 })
+    }
+
+    /// An undo can be a call whose child a person has cancelled. The job can be retried only after that child, so we name it.
+    private func wayToUndoAgain(_ job: JobIdentity) async throws -> String? {
+        if let command = try await retryCommand(job) { return "To try again: \(command)" }
+        let plan = try await store.retryPlan(job)
+        guard let child = plan.first(where: { $0.reason == "child" })?.other else { return nil }
+        return "To try again, first run the job that it has called: see \(shell: "gaia job explain \(child)")"
     }
 
     /// Nil if that retry would be refused.

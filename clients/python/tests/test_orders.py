@@ -84,6 +84,15 @@ def test_an_undo_that_fails_for_good_waits_for_an_operator(rig: Rig) -> None:
     assert (end(job)[0], rig.events()) == ("cancelled", BOUGHT + UNDONE + ["undo charge"] * 2)
 
 
+def test_a_retry_refunds_an_order_whose_run_was_cancelled_with_its_clean_up(rig: Rig) -> None:
+    rig.open()
+    job = waiting(rig.send("order", {"undo": "call"}, run=rig.subsystem))
+    rig.fleet.run(rig.subsystem).cancel(includes_cleanup=True)
+    assert (end(job), rig.events()) == (("indeterminate", "undo.failed"), [*BOUGHT, "undo reserve"])
+    job.retry()
+    assert (end(job)[0], rig.events()) == ("cancelled", BOUGHT + UNDONE)
+
+
 @pytest.mark.parametrize(("name", "between"), [("order", []), ("strict-order", [*UNDONE, "charge", "reserve"])])
 def test_a_corrected_order_never_goes_on_with_a_refunded_payment(rig: Rig, name: str, between: list[str]) -> None:
     rig.open()

@@ -148,8 +148,16 @@ declare
     note constant pg_catalog.text := format('run again with its caller %s/%s', caller.subsystem, caller.key);
     runs_again constant boolean := (is_again or gaia.is_orphan(existing.subsystem, existing.key))
         and (gaia.own_objection(existing, false, '{}', gaia.run_to_leave(existing, null))).reason is null;
-    moves constant boolean := (runs_again or existing.finished_at is null) and gaia.can_inherit(caller, existing);
+    moves boolean;
 begin
+    -- The run was cancelled with its clean-up, which has stopped an undo. An operator has retried the caller since, so that undo must run.
+    -- It leaves the run, which would cancel it again. To retry the whole run is no way out, because that would repeat all its jobs.
+    if runs_again and caller.is_undoing and gaia.run_cancel_reason(caller.run, true) is not null and exists (
+        select from jsonb_array_elements(caller.errors) error
+        where error ->> 'kind' = 'retried' and (error ->> 'at')::timestamptz >= existing.finished_at) then
+        caller.run := null;
+    end if;
+    moves := (runs_again or existing.finished_at is null) and gaia.can_inherit(caller, existing);
     if moves then
         perform gaia.move_child(existing, caller);
     end if;
