@@ -477,3 +477,14 @@ def test_a_branch_that_is_held_up_before_its_recorded_step_is_no_sign_of_a_deplo
     outcome = attempt(handler, request, steps={"charge": charge})
     assert outcome.members.get("code") == ("later" if obstacle == "transient" else None)
     assert sent == {"snooze": [], "transient": ["fail"], "permanent": ["fail", "record"]}[obstacle]
+
+
+def test_a_refused_step_discards_a_job_that_must_not_be_repeated() -> None:
+    async def charge() -> None:
+        raise DECLINED
+
+    @Fleet().job("shop.once.v1", repeatable=False)
+    async def once(params: dict[str, Any], job: Job) -> None:
+        await job.step("charge", charge)
+
+    assert testing.run(once, {}).state == "discarded"

@@ -14,7 +14,7 @@ from weakref import WeakSet
 
 from .connection import in_thread, log, to_json
 from .enqueued import EnqueuedJobs
-from .errors import Busy, Cancelled, Failure, FleetError, Snooze, StepError, Stopped, Suspended
+from .errors import Busy, Cancelled, Failure, FleetError, Snooze, StepError, StepFailed, Stopped, Suspended
 from .options import milliseconds
 from .record import Record
 
@@ -182,7 +182,8 @@ class Attempt:
         kind, code, message = describe(error)
         if isinstance(error, Snooze):
             return Outcome("snooze", {"for_ms": _pause_ms(error.duration)})
-        if error.kind == "unsafe" if isinstance(error, Failure) else not self.definition.repeatable:
+        # A step's failure is recorded only if its outcome is known, so it leaves no doubt in a job that must not be repeated.
+        if kind == "unsafe" or not (self.definition.repeatable or isinstance(error, Failure | StepFailed)):
             return failed("unsafe", code, message)
         if reason == "deadline":
             return failed("permanent", "deadline", "the job did not finish before its deadline")
