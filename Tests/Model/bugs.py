@@ -29,7 +29,7 @@ class Function:
     definition: str
     """As the database has it, with the settings that `gaia migrate` has added."""
     body: str
-    is_plpgsql: bool
+    can_mark: bool
 
     def with_body(self, body: str) -> bytes:
         return self.definition.replace(self.body, body).encode()
@@ -48,7 +48,7 @@ class Bug:
 
 def read_functions(connection: psycopg.Connection) -> list[Function]:
     rows = connection.execute("""
-        select proname::text, pg_get_functiondef(pg_proc.oid), prosrc, lanname = 'plpgsql'
+        select proname::text, pg_get_functiondef(pg_proc.oid), prosrc, lanname = 'plpgsql' and prosrc ~ '(?n)^begin$'
         from pg_proc join pg_language on pg_language.oid = prolang
         where pronamespace = 'gaia'::regnamespace and prokind = 'f' and lanname in ('sql', 'plpgsql') and prosrc <> ''
         order by 1, 2""")
@@ -103,22 +103,40 @@ def all_bugs(functions: list[Function]) -> list[Bug]:
     return sorted(bugs, key=lambda bug: hashlib.sha256(bug.name.encode()).digest())
 
 
-def with_notification(function: Function) -> bytes:
-    """The function, which also sends its name on the channel `reached`. The statistics of PostgreSQL would come seconds late."""
-    place = next(token.end() for token in tokens_of(function.body) if token[0] == "begin")
-    return function.with_body(f"{function.body[:place]} perform pg_notify('reached', '{function.name}');{function.body[place:]}")
+def marking(names: set[str], folder: Path) -> str:
+    """SQL that makes each of these functions create a file with its name when it runs.
+
+    The statistics of PostgreSQL would come seconds late, and a Swift test drops them with its database.
+    """
+    return f"""
+        create or replace function gaia.mark(file text) returns void language plpgsql security definer as $$ begin
+            if pg_stat_file(file, true) is null then
+                execute format('copy (select) to %L', file);
+            end if;
+        end $$;
+        grant execute on function gaia.mark to public;
+        do $$ declare one record; begin
+            for one in
+                select proname, pg_get_functiondef(pg_proc.oid) as definition
+                from pg_proc join pg_language on pg_language.oid = prolang
+                where pronamespace = 'gaia'::regnamespace and lanname = 'plpgsql' and proname = any ('{{{",".join(names)}}}')
+            loop
+                execute regexp_replace(
+                    one.definition, '^begin$', format('begin perform gaia.mark(%L);', '{folder}/' || one.proname), 'n');
+            end loop;
+        end $$"""
 
 
 def witnesses(function: Function, functions: list[Function]) -> set[str] | None:
-    """The functions whose notification means that this one may have run. None if it can run without any.
+    """The functions whose mark means that this one may have run. None if it can run without any.
 
-    A function in the language SQL cannot notify, so its callers stand for it.
+    A function in the language SQL cannot leave a mark, so its callers stand for it.
     """
     found, open_functions = {function}, [function]
     while open_functions:
-        if not (one := open_functions.pop()).is_plpgsql:
+        if not (one := open_functions.pop()).can_mark:
             if not (callers := {caller for caller in functions if caller.calls(one)}):
                 return None
             open_functions += callers - found
             found |= callers
-    return {one.name for one in found if one.is_plpgsql}
+    return {one.name for one in found if one.can_mark}

@@ -9,7 +9,7 @@ import tempfile
 import time
 import traceback
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -128,7 +128,9 @@ def run_case(lane: Lane, case: Case, patience: float, tally: Tally) -> Failure |
     return failure
 
 
-def run_cases(lanes: list[Lane], cases: list[Case], patience: float, keeps_going: bool = False, is_quiet: bool = False) -> Tally:
+def run_cases(
+    lanes: list[Lane], cases: list[Case], patience: Callable[[Case], float], keeps_going: bool = False, is_quiet: bool = False
+) -> Tally:
     tally, queues = Tally(), {kind: SimpleQueue[Case]() for kind in KINDS}
     for case in cases:
         queues[case.kind].put(case)
@@ -136,7 +138,8 @@ def run_cases(lanes: list[Lane], cases: list[Case], patience: float, keeps_going
     def serve(lane: Lane) -> None:
         with contextlib.suppress(Empty):
             while keeps_going or not tally.failures:
-                if (failure := run_case(lane, queues[lane.kind].get_nowait(), patience, tally)) and not is_quiet:
+                case = queues[lane.kind].get_nowait()
+                if (failure := run_case(lane, case, patience(case), tally)) and not is_quiet:
                     print(failure.report, flush=True)
 
     with ThreadPoolExecutor(len(lanes)) as pool:
@@ -199,7 +202,7 @@ def main() -> int:
     with start_lanes(options.lanes) as lanes:
         if gaps := list(missing(lanes[0])):
             print(f"the histories lack: {', '.join(gaps)}")
-        tally = run_cases(lanes, cases, PATIENCE, options.keep_going)
+        tally = run_cases(lanes, cases, lambda _: PATIENCE, options.keep_going)
         faults = logged(lanes, FAULT_IN_SQL)
         errors = logged(lanes, re.compile(r"^\d.{,40}\b(error|critical)\b")) if tally.failures else []
         print(*(f"{line}\n" for line in faults + errors), sep="", end="")
