@@ -85,6 +85,8 @@ class Step:
     undo: str | None = None
     """`on-cancel` or `on-failure`."""
     is_skipped: bool = False
+    is_waived: bool = False
+    """It was skipped while its job did not wind down. That only lifts its guard."""
 
     until: int | None = None
     child: str | None = None
@@ -207,6 +209,12 @@ class Job:
     def can_be_stopped(self) -> bool:
         """A job that a deploy has stopped is indeterminate, but it has done nothing unsafe."""
         return not self.has_ended or self.code == "skipped"
+
+    @property
+    def leaves_doubt(self) -> bool:
+        """Whether a child without steps has failed, and may have had its effect. Without a code, an operator has denied that."""
+        has_failed = self.state == "cancelled" or (self.state == "discarded" and self.code is not None)
+        return has_failed and not self.steps and self.has_ever_begun and (self.keeps_key or not self.was_refused)
 
     @property
     def is_undoing(self) -> bool:

@@ -170,7 +170,8 @@ class Model:
 
     def _is_guarded(self, job: Job, name: str) -> bool:
         step = job.steps[name]
-        if step.is_skipped or step.state in ("skipped", "withdrawn", "again") or step.branch or name.startswith(UNDO):
+        is_lifted = step.is_skipped or step.is_waived
+        if is_lifted or step.state in ("skipped", "withdrawn", "again") or step.branch or name.startswith(UNDO):
             return False
         if step.kind == "sleep":
             return not self._end_of(job, name) and step.state == "waiting"
@@ -187,13 +188,16 @@ class Model:
         if name in job.outstanding or (job.steps[name].undo and job.steps[name].is_uncertain):
             return "step.invalid"
         job.unreached.remove(name)
-        self._skip_step(job.steps[name])
+        self._skip_step(job, job.steps[name])
         return "ok"
 
-    def _skip_step(self, step: Step) -> None:
+    def _skip_step(self, job: Job, step: Step) -> None:
+        """Only a job that winds down gives up an undo. To skip a step after a deploy says nothing about its effect."""
         if step.is_open:
             self._withdraw(step)
-        step.is_skipped, step.is_in_doubt, step.keeps_key, step.failures = step.has_ended, False, False, 0
+        step.is_skipped, step.is_waived = step.has_ended and (job.is_undoing or not step.undo), not job.is_undoing
+        step.is_in_doubt = job.code == "skipped" and bool(step.undo) and step.is_uncertain
+        step.keeps_key, step.failures = job.code == "skipped" and step.keeps_key, 0
         step.state = step.state if step.has_ended else "skipped"
 
     def _begin(self, job: Job, name: str, kind: Literal["step", "sleep", "signal", "call"], has_undo: bool) -> Step:
@@ -201,12 +205,14 @@ class Model:
         if step.state not in ("running", "retrying"):
             job.steps_begun += 1
             step.began = job.steps_begun
-        step.is_in_doubt = step.is_uncertain
+        step.is_in_doubt, step.is_waived = step.is_uncertain, False
         step.undo = self._undo_of(job) if has_undo else step.undo if step.is_in_doubt else None
         return step
 
     def _finish(self, job: Job, step: Step, state: Literal["succeeded", "failed", "timed-out"]) -> None:
         step.state, step.ended_after = state, job.steps_begun
+        if step.child:
+            step.is_in_doubt = bool(step.undo) and self.jobs[step.child].leaves_doubt
 
     def _start_afresh(self, job: Job) -> None:
         """Rule 3: attempts and age start again with each step that succeeds, and with each wait that ends."""
@@ -498,9 +504,8 @@ class Model:
     def _calls_to_give_up(self, job: Job) -> list[tuple[Step, Job]]:
         """The children that have failed, keep steps that need an undo, and are of no use to any other job."""
         calls = [(step, self.jobs[step.child]) for name, step in job.steps.items() if step.child and not name.startswith(UNDO)]
-        calls = [
-            (step, child) for step, child in calls if child.state == "discarded" and not (child.is_dropped or step.is_skipped)
-        ]
+        calls = [(step, child) for step, child in calls if step.is_waived or not step.is_skipped]
+        calls = [(step, child) for step, child in calls if child.state == "discarded" and not child.is_dropped]
         return [(step, child) for step, child in calls if child.is_child and not self._needers(child) and self.needs_undo(child)]
 
     # Operators
@@ -604,7 +609,7 @@ class Model:
         in_doubt = [name for name, step in steps.items() if job.is_undoing or step.state != "failed"]
         return list(dict.fromkeys(job.started + in_doubt + [UNDO + name for name in job.outstanding if job.is_undoing]))
 
-    def resolve(self, job: Job, decision: str, name: str | None) -> None:
+    def resolve(self, job: Job, decision: str, name: str | None, has_output: bool = False) -> None:
         if not name:
             if decision == "succeeded" and (job.started or job.is_undoing):
                 raise Refused("that is not the open question")
@@ -616,12 +621,12 @@ class Model:
         if decision == "skipped":
             if name.startswith(UNDO) and name not in job.started:
                 raise Refused("an undo cannot be skipped")
-            self._skip_step(job.steps[name])
-        elif name not in self.open_questions(job):
+            self._skip_step(job, job.steps[name])
+        elif name not in self.open_questions(job) + job.outstanding * (has_output and job.is_undoing):
             raise Refused("that is not the open question")
         else:
             step = job.steps.setdefault(name, Step("step", "succeeded"))
-            step.state, step.is_in_doubt = "succeeded", False
+            step.state, step.is_in_doubt, step.group = "succeeded", False, None
         self._restart(job)
         if job.must_stop:
             self._close(job, "cancelled")
@@ -749,6 +754,7 @@ class Model:
             is_left = (
                 step.state == "skipped"
                 or step.is_skipped
+                or (step.state == "succeeded" and child.state != "succeeded")
                 or (step.group and step not in self._steps_to_reopen(caller, set()).values())
             )
             is_over = (
@@ -853,7 +859,7 @@ class Model:
                 job.signals = {key: at for key, at in job.signals.items() if (key, step.state) != (name, "succeeded")}
             step.is_in_doubt = step.state != "started" and step.is_uncertain
             step.state, step.ended_after, step.group, step.failures = "again", None, None, 0
-            step.is_stopping = step.is_skipped = False
+            step.is_stopping = step.is_skipped = step.is_waived = False
         for step in job.steps.values():
             step.keeps_key |= (
                 is_corrected and step.state not in ("succeeded", "again") and (step.failures > 0 or step.is_uncertain)
@@ -1076,8 +1082,10 @@ class Model:
                 step.has_asked = True
                 continue
             step.is_stopping = False
-            # If the child has succeeded after all, its undo applies.
-            if step.state == "withdrawn" and child.state == "succeeded":
+            # If the child has succeeded after all, its undo applies. If nobody knows, the call is in doubt.
+            if child.state in ("discarded", "cancelled") and not step.has_ended:
+                step.is_in_doubt = bool(step.undo) and child.leaves_doubt
+            elif child.state == "succeeded" and (step.state == "withdrawn" or (step.state == "skipped" and step.undo)):
                 step.group = None
                 self._finish(job, step, "succeeded")
             return True

@@ -591,6 +591,7 @@ class Trial(Handlers):
         changes = [command for command in commands if READING_VERBS.isdisjoint(command.split()[:2])]
         if not (command := choose(changes or commands, action.number // 3)):
             return
+        command = command.replace("--output JSON", "--output null")
         self.note(f"follow the advice on {job.key}: gaia {command}")
         done = self.lane.command(shlex.split(command))
         self.expect("the error of the command", done.returncode and f"status {done.returncode}: {done.stderr}", 0)
@@ -616,7 +617,7 @@ class Trial(Handlers):
                 self.expect("the repeated steps", set(values("--repeat")) - {*job.started, job.failed_step}, set())
                 model.retry(job, repeat=values("--repeat"))
             case ["job", "resolve"]:
-                model.resolve(job, values("--as")[0], choose(values("--step"), 0))
+                model.resolve(job, values("--as")[0], choose(values("--step"), 0), has_output="--output" in words)
             case ["job", "cancel"]:
                 model.cancel(job.key)
             case ["job", "wake"]:

@@ -37,7 +37,9 @@ extension InMemorySteps {
         }
         if let name = outstandingUndo {
             guard case .failed(let error) = steps[StepUndo.prefix + name]?.answer else {
-                return failure("undo.missed", name, "the replay has not run the undo of the step '\(name)'")
+                let first: String =
+                    ordered.first(where: { $0.undo != nil && $0.output != nil && !isUndone($0) })?.name ?? name
+                return failure("undo.missed", first, "the replay has not run the undo of the step '\(first)'")
             }
             return failure("undo.failed", StepUndo.prefix + name, "the undo of the step '\(name)' has failed: \(error)")
         }

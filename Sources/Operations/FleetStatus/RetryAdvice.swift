@@ -81,6 +81,15 @@ package struct RetryAdvice: Sendable {
             let resolve = "\(shell: "gaia job resolve \(job) --step \(step) --as succeeded --output JSON")"
             return "\(cause) Give a valid one: \(resolve)"
         }
+        if stopped.objection == nil, let step = stopped.undecodableSignal {
+            let cause =
+                "The handler cannot read the signal of its step '\(step)', and a plain retry reads that signal again. "
+                + "Repeat that step, which drops the signal, and then send a valid one."
+            guard namesCommands else { return cause }
+            let drop: String? = try await retryCommand(job, repeating: [step]).map { "To drop it: \($0)" }
+            let keep: String? = try await retryCommand(job).map { "Only if a deploy has made it readable: \($0)" }
+            return JobExplainer.joined([cause, drop ?? "", keep ?? ""])
+        }
         let retry = "\(shell: "gaia job retry \(job)")"
         guard let reason = stopped.objection else {
             guard let run else { return command("To run \(it) again: \(retry)") }
@@ -151,7 +160,7 @@ package struct RetryAdvice: Sendable {
         let question = "Find out whether \(steps.first.map { "the step '\($0)'" } ?? it) took effect."
         guard namesCommands else { return question }
         let step = steps.first.map { " \(shell: "--step \($0)")" } ?? ""
-        let hint = steps.isEmpty ? "" : " If the handler uses its result, you need that for --output."
+        let hint = steps.isEmpty ? "" : " If the handler or an undo uses its result, you need that for --output."
         let resolve = "\(question)\(hint) If it did: \(shell: "gaia job resolve \(job)")\(step) --as succeeded"
         // A retry would lift the cancellation.
         if stopped.isCancelRequested, !steps.isEmpty {

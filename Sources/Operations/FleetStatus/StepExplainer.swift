@@ -112,11 +112,17 @@ extension JobExplainer {
             guard let value, value.text != "null" else { return "" }
             return ": " + shown(value.isWhole && value.text.count <= 100 ? value.text : "\(value.text.prefix(100))…")
         }
-        let steps = summary.steps.map { step in
-            JobExplanation.Event(
-                at: step.finishedAt ?? step.startedAt,
-                what: "\(step.kind.rawValue) '\(step.name)' \(step.shownState)\(excerpt(step.output))")
+        // Each event says what happened at its own time. So it is the row of the undo that says "undone".
+        func text(_ step: StepRecord) -> String {
+            if step.state == "succeeded", let name = StepUndo.step(undoneBy: step.name) {
+                let kind: StepKind = summary.steps.first(where: { $0.name == name })?.kind ?? .step
+                return "\(kind.rawValue) '\(name)' undone"
+            }
+            let start = "\(step.kind.rawValue) '\(step.name)'"
+            if let outcome = step.groupOutcome { return "\(start) \(outcome)" }
+            return "\(start) \(step.state)\(step.isSkipped ? ", and skipped later" : "")\(excerpt(step.output))"
         }
+        let steps = summary.steps.map { JobExplanation.Event(at: $0.finishedAt ?? $0.startedAt, what: text($0)) }
         let signals = summary.signals.map {
             JobExplanation.Event(at: $0.sentAt, what: "signal '\($0.name)' sent, not read\(excerpt($0.payload))")
         }

@@ -6,7 +6,7 @@ import FleetStore
 package enum StepObstacle: Sendable, Equatable {
     /// The undo of this step has failed for good.
     case undoFailed(String)
-    /// The replay has not declared the undo of this step.
+    /// The replay has not found the undo of this step, which is the earliest such step. We do not know why.
     case undoMissed(String)
     /// This at-most-once undo has begun, and has no result. The name is that of the step that it takes back.
     case undoUnfinished(String)
@@ -56,7 +56,7 @@ package enum StepObstacle: Sendable, Equatable {
     package var text: String {
         switch self {
         case .undoFailed(let step): "the undo of its step '\(step)' has failed"
-        case .undoMissed(let step): "its handler no longer declares the undo of its step '\(step)'"
+        case .undoMissed(let step): "the replay of its handler has not found the undo of its step '\(step)'"
         case .undoUnfinished(let step): "the undo of its step '\(step)' has begun, and has no result"
         case .inDoubt(let step): "its step '\(step)' may have taken effect"
         case .interrupted: "an attempt to undo its steps may have taken effect"
@@ -77,11 +77,15 @@ package enum StepObstacle: Sendable, Equatable {
             "Stop undoing", "resolve", job.merging(["decision": "discarded", "undoing": "true"]) { $1 })
         switch self {
         case .undoFailed(let step), .undoMissed(let step):
-            return [
+            var choices: [Decision.Choice] = [
                 Decision.Choice("Try the undo again", "retry", job),
                 resolve("Undone by hand", StepUndo.prefix + step, "succeeded"),
                 resolve("Needs no undo", step, "skipped"), giveUp,
             ]
+            if self == .undoMissed(step) {
+                choices.insert(resolve("Correct its result", step, "succeeded", input: Decision.Input.result), at: 1)
+            }
+            return choices
         case .undoUnfinished(let step):
             let undo = StepUndo.prefix + step
             return [
@@ -117,8 +121,14 @@ extension RetryAdvice {
             first =
                 obstacle == .undoFailed(step)
                 ? "Fix the cause and retry the job, or undo the step by hand."
-                : "Deploy code that declares that undo and retry the job, or undo the step by hand."
+                : "Either a recorded result does not decode, or a deploy has renamed or removed this step or one before it. "
+                    + "If the replay has failed, the log has its error. Give a valid result, or deploy code that declares "
+                    + "the undo and retry the job, or undo the step by hand."
+            let correction: String? =
+                obstacle == .undoFailed(step)
+                ? nil : "To correct the result: \(resolve(step, as: "succeeded")) --output JSON"
             options = [
+                correction,
                 try await wayToUndoAgain(job),
                 "If you have undone it by hand: \(resolve(StepUndo.prefix + step, as: "succeeded"))",
                 "If it needs no undo: \(resolve(step, as: "skipped"))",
@@ -131,20 +141,23 @@ extension RetryAdvice {
                 try await retryCommand(job, repeating: [undo]).map { "If it did not: \($0)" },
             ]
         case .inDoubt(let step):
-            first = "Find out whether the step '\(step)' took effect."
+            first =
+                "Find out whether the step '\(step)' took effect. An undo needs the result of its step, so find that too."
             options = [
-                "If an undo uses its result, you need that for --output.",
-                "If it took effect: \(resolve(step, as: "succeeded"))",
+                "Give the result with --output, or null if the step returns nothing.",
+                "If it took effect: \(resolve(step, as: "succeeded")) --output JSON",
                 "If it did not: \(resolve(step, as: "skipped"))",
             ]
         case .interrupted:
             first = "Find out which undos took effect, and resolve those. Then retry the job."
             options = [try await retryCommand(job).map { "To run the remaining undos: \($0)" }]
         case .skipped(let step):
-            first = "Declare in the handler what the deploy has changed, or deploy the old code again."
+            first =
+                "Do not skip the step if it was only renamed: it would run again under its new name. "
+                + "Declare in the handler what the deploy has changed, or deploy the old code again."
             options = [
                 try await retryCommand(job).map { "Then: \($0)" },
-                "If the step is gone for good, has no new name, and needs no undo: \(resolve(step, as: "skipped"))",
+                "Only if the step is gone for good and has no new name: \(resolve(step, as: "skipped"))",
             ]
         }
         if !namesCommands { options = [] }

@@ -150,7 +150,9 @@ extension JobCommand {
                   --as discarded   it did not; do not run the job again, and undo its other steps
                   --as skipped     go on without the step: it had no effect, needs no undo, or a deploy has removed it
                 To run it again, use 'gaia job retry'. With --step, the decision is about that step, and the job then goes on. \
-                If the handler cannot decode the step's output, resolve the step again with a valid one.
+                If the handler cannot decode the step's output, resolve the step again with a valid one. An undo needs that output too.
+                Do not skip a step that a deploy has only renamed: it would run again. Skipping gives up the step's undo only if \
+                the job winds down.
                 If you have undone a step by hand, use --step undo:NAME --as succeeded. If a job is stuck while it undoes its \
                 steps, --as discarded ends it without more undos.
                 Exit status 66 if no job has this key, 65 if the job or the step is not indeterminate.

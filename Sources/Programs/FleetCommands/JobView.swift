@@ -99,12 +99,16 @@ package struct JobView {
         func field(_ name: String) -> String { step[name]?.plain ?? "" }
         let target = (step["child"] ?? step["signal"]).map { $0.plain == field("name") ? "" : " (\($0.plain))" } ?? ""
         let end = step["finished_at"].map { " at \($0.plain)" } ?? step["until"].map { " until \($0.plain)" } ?? ""
-        let result = value("output", of: step, max: resultMax)
+        let outcome: String? = StepRecord.outcome(ofGroup: step)
+        let isEmptyUndo = StepUndo.step(undoneBy: field("name")) != nil && step["output"]?.text == "null"
+        let result: String = outcome != nil || isEmptyUndo ? "" : value("output", of: step, max: resultMax)
         let notes = StepRecord.notes(on: step).map { ", \($0)" }.joined()
         // The time is that of the step's own end, and not that of its undo.
         let shown = StepRecord.shownState(
             field("state"), isUndone: step["undone"] != nil, isSkipped: step["skipped"] != nil)
-        let state = "\(field("state"))\(end)\(shown == field("state") ? "" : ", then \(shown)")"
+        var word: String = field("state")
+        if let outcome { word = word == "succeeded" ? outcome : "\(word), \(outcome)" }
+        let state = "\(word)\(end)\(shown == field("state") ? "" : ", then \(shown)")"
         return "\(field("started_at"))  \(field("kind")) '\(field("name"))'\(target) \(state)\(notes)\(result)"
     }
 

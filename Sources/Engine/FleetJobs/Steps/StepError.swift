@@ -66,7 +66,8 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
             "the step '\(step)' was used twice in one attempt; give each step its own name, in a loop for example with the index"
         case .undecodable(let step, let reason):
             "the recorded result of the step '\(step)' cannot be decoded: \(reason.prefix(1_000)); deploy a handler that accepts "
-                + "it, resolve the step with a valid output, or repeat it if that does no harm"
+                + "it, or retry the job with --repeat and this step, which drops a signal and runs any other step again; "
+                + "'gaia job explain' says what fits"
         case .indeterminate(let step, let reason):
             "the step '\(step)' has begun, has no result, and must not be repeated (\(reason.prefix(1_000))); find out "
                 + "whether it took effect, then resolve it or repeat it"

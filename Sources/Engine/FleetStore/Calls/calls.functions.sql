@@ -55,7 +55,8 @@ begin
 end $$;
 
 -- Cancels the children that a locked job no longer waits for. We spare children that another job needs too. If a child succeeds after all,
--- we record its result, so that its undo applies. Returns true if the job must still wait for a child to end.
+-- we record its result, so that its undo applies. If we cannot know, the call is in doubt. Returns true if the job must still wait for a
+-- child to end.
 create or replace function gaia.stop_children(caller gaia.job) returns boolean
 language plpgsql as $$
 declare
@@ -93,9 +94,14 @@ begin
             must_wait := true;
             continue;
         end if;
-        update gaia.step set is_stopping = false where key = caller.key and subsystem = caller.subsystem and name = child.name;
+        update gaia.step
+        set is_stopping = false, is_in_doubt = coalesce((
+            select step.undo is not null and gaia.leaves_doubt(job) from gaia.job_by_key(child.subsystem, child.key) job
+            where job.state in ('discarded', 'cancelled') and step.finished_at is null), is_in_doubt)
+        where key = caller.key and subsystem = caller.subsystem and name = child.name;
         update gaia.step set state = 'waiting', member_of = null
-        where key = caller.key and subsystem = caller.subsystem and name = child.name and state = 'withdrawn'
+        where key = caller.key and subsystem = caller.subsystem and name = child.name
+          and (state = 'withdrawn' or state = 'skipped' and undo is not null)
           and exists (select from gaia.job_by_key(child.subsystem, child.key) job where job.state = 'succeeded');
         perform gaia.end_waits(caller, child.name) where found;
     end loop;

@@ -8,7 +8,7 @@ language plpgsql stable as $$
 begin
     return query
     select step.* from gaia.steps_of(caller.subsystem, caller.key) step, gaia.job_by_key(step.child_subsystem, step.child_key) child
-    where step.kind = 'call' and not step.is_skipped and not starts_with(step.name, 'undo:') and case
+    where step.kind = 'call' and (step.is_waived or not step.is_skipped) and not starts_with(step.name, 'undo:') and case
         when child.state <> 'discarded' or child.is_dropped or not child.is_child or child.steps = 0 then false
         when exists (
             select from gaia.calls_of(child.subsystem, child.key) other, gaia.job_by_key(other.subsystem, other.key) its_job
@@ -29,7 +29,7 @@ begin
         select from gaia.steps_of(job.subsystem, job.key) step
         where step.undo is not null
           and (gaia.is_outstanding(step) or gaia.is_uncertain(step) or gaia.is_open_call(step)
-            or step.is_stopping and step.state = 'withdrawn'))
+            or step.is_stopping and step.state in ('withdrawn', 'skipped')))
         or exists (select from gaia.calls_to_give_up(job, depth));
 end $$;
 

@@ -33,7 +33,15 @@ begin
             when named.name is null then format('%s has no step ''%s''; see: %s',
                 job_name, left(the_step, 200), gaia.shell_command('gaia job steps %s', job_name))
             when named.kind in ('all', 'first') then format('''%s'' is a group of branches; skip one of its steps instead', the_step) end
-        when the_step <> all (undecided) then format('%s has no indeterminate step ''%s''; %s', job_name, left(the_step, 200),
+        when named.kind = 'signal' then format(
+            'the step ''%s'' waits for a signal, so it cannot be given a result; see: %s',
+            the_step, gaia.shell_command('gaia job explain %s', job_name))
+        -- An undo needs the result of its step, so an operator can correct that. But we never replace a result by nothing.
+        when job.is_undoing and gaia.is_outstanding(named) and the_output is null then format(
+            'the step ''%s'' has a result already; to replace it, add --output, and if you have undone it by hand, name ''undo:%s''',
+            the_step, the_step)
+        when the_step <> all (undecided) and (job.is_undoing and gaia.is_outstanding(named)) is not true then format(
+            '%s has no indeterminate step ''%s''; %s', job_name, left(the_step, 200),
             case undecided when '{}' then 'decide about the whole job, without a step'
                 else 'name ''' || array_to_string(undecided[:10], ''' or ''') || '''' end)
         when octet_length(the_output) > bytes_max then format(
@@ -46,6 +54,7 @@ create or replace function gaia.resolve_step(job gaia.job, the_step text, decisi
 language plpgsql as $$
 declare
     flaw constant text := gaia.flaw_in_decision(job, the_step, decision, the_output);
+    its_undo gaia.step;
 begin
     if flaw is not null then
         raise exception '%', flaw using errcode = 'invalid_parameter_value';
@@ -60,12 +69,20 @@ begin
     values (job.subsystem, job.key, the_step, job.steps + 1, 'step', 'succeeded', job.token, coalesce(the_output, 'null'), now(), now())
     on conflict (key, subsystem, name) do update
     set state = 'succeeded', output = excluded.output, finished_at = now(), is_in_doubt = false, member_of = null;
+    -- If the step's undo has failed with the old result, it runs again with the new one. That is a correction, so rule 1 decides its key.
+    select * into its_undo from gaia.step_by_name(job.subsystem, job.key, 'undo:' || the_step) where state = 'failed';
+    if found then
+        update gaia.job stored set revisions = gaia.with_revision(revisions, array[its_undo.name])
+        where stored.subsystem = job.subsystem and stored.key = job.key and gaia.gets_new_key(its_undo, false, true);
+        perform gaia.reopen_rows(job, array[its_undo.name]);
+    end if;
     perform gaia.count_steps(job.subsystem, job.key);
 end $$;
 
 -- Resolves an indeterminate job: its worker died, and the job must not be repeated blindly. The operator decides that it
 -- succeeded (with this output) or that it failed. With `step`, the decision is about that step, and the job goes on when no other step is
 -- indeterminate. To run the job or the step again, use gaia.retry. If the handler then cannot decode the step's output, resolve it again.
+-- That also works while the job is stuck in winding down, and the step's undo has not run.
 -- A step can also be 'skipped': see gaia.skip_step. A job that is discarded winds down first, unless it has got stuck in doing that.
 --   select gaia.resolve('shop', 'order-17', 'succeeded', '{"payment": 4711}', step => 'charge');
 -- Returns 'resolved', the job's state, or 'unknown'. A decision that does not fit the steps is an error: invalid_parameter_value (22023).
@@ -89,7 +106,7 @@ begin
     if gaia.why_ended(locked.state, locked.errors) = 'undecodable-step' and step is not null and the_output is not null then
         -- The handler could not decode the step's output. Make the step indeterminate again, so that gaia.resolve_step can replace it.
         update gaia.step set state = 'started', output = null, finished_at = null
-        where key = the_key and subsystem = the_subsystem and name = resolve.step and kind = 'step' and state = 'succeeded';
+        where key = the_key and subsystem = the_subsystem and name = resolve.step and kind in ('step', 'call') and state = 'succeeded';
         perform gaia.resolve_step(locked, step, decision, the_output);
         if gaia.retry(the_subsystem, the_key) <> 'retried' then
             raise exception '%/% cannot run again; see: %', the_subsystem, the_key,

@@ -89,10 +89,11 @@ where gaia.needs_undo(job);
 -- null: type
 -- Lists the child jobs that a job has called most recently, in call order.
 select child_subsystem || '/' || child_key as child, type,
-    coalesce(gaia.wait_of(subsystem, key, waits_for), state, 'absent') as state, total
+    case when gaia.is_undone(stored) then 'undone' else coalesce(gaia.wait_of(subsystem, key, waits_for), state, 'absent') end as state,
+    total
 from (
-    select number, child_subsystem, child_key, count(*) over () as total
-    from gaia.step where key = @key and subsystem = @subsystem and kind = 'call'
+    select number, child_subsystem, child_key, stored, count(*) over () as total
+    from gaia.step stored where key = @key and subsystem = @subsystem and kind = 'call'
     order by number desc
     limit @at_most::int8
 ) step

@@ -29,7 +29,7 @@ begin
         line.reason := case line.action
             when 'repeat' then step.state when 'leave' then 'caught' when 'run' then case when gaia.is_done(step) then 'undone' end end;
         return next line;
-        if line.action in ('run', 'repeat') and child.state in ('discarded', 'cancelled') then
+        if line.action in ('run', 'repeat') and child.state in ('discarded', 'cancelled') and not gaia.is_done(step) then
             return next (child.subsystem || '/' || child.key, null, 'run', null, null)::gaia.retry_line;
             return query select * from gaia.step_lines(child, '{}');
         end if;
@@ -77,6 +77,10 @@ begin
             line.other := case when line.reason = 'caught' then stored.parent_subsystem || '/' || stored.parent_key end;
             if line.reason is null and stored.ends_as is null then
                 select 'compensated', other into line.reason, line.other from gaia.compensated(array[line.job], '{}') where job = line.job;
+            end if;
+            if line.reason is null then
+                select 'undecodable-signal', name into line.reason, line.other
+                from gaia.undecodable_signal(stored) where name <> all (repeat);
             end if;
             line.action := case when line.reason is null then 'run' else 'repeat' end;
             if stored.ends_as is not null then

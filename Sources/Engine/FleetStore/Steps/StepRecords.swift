@@ -61,6 +61,18 @@ package struct StepRecord: Sendable {
 
     package var shownState: String { Self.shownState(state, isUndone: isUndone, isSkipped: isSkipped) }
 
+    /// How a group has ended, such as "stopped by branch 2". People count from 1. Nil for a step, or if the output is hidden.
+    ///
+    /// - Parameter step: its ``document``.
+    package static func outcome(ofGroup step: RawJSON) -> String? {
+        let kind: String? = step["kind"]?.string
+        guard kind == "all" || kind == "first", let text = step["output"]?["branch"]?.text, let index = Int(text)
+        else { return nil }
+        return "\(kind == "all" ? "stopped" : "won") by branch \(index + 1)"
+    }
+
+    package var groupOutcome: String? { isGroup ? Self.outcome(ofGroup: RawJSON(unchecked: document)) : nil }
+
     /// What its state does not say, in a few words each.
     ///
     /// - Parameter step: its ``document``.
@@ -167,7 +179,8 @@ extension FleetStore {
             }, signalCount: Int(signals.first?.total ?? 0))
     }
 
-    /// The children of a job's latest calls, and the number of all its calls. A child that is not in the ledger is `absent`.
+    /// The children of a job's latest calls, and the number of all its calls. A child that is not in the ledger is `absent`,
+    /// and one whose call was undone is `undone`.
     package func calls(of job: JobIdentity, atMost count: Int) async throws
         -> (children: [(job: String, type: String?, state: String)], total: Int)
     {

@@ -18,6 +18,16 @@ language sql immutable as $$ select step.state in ('succeeded', 'erased', 'too-l
 create or replace function gaia.is_uncertain(step gaia.step) returns boolean
 language sql immutable as $$ select step.is_in_doubt or step.state in ('running', 'started') $$;
 
+-- Whether a child has ended without success, and may have had its effect all the same. For example, it was cancelled in the middle of its
+-- request. A call with an undo is then in doubt. A child with steps answers for those itself.
+create or replace function gaia.leaves_doubt(child gaia.job) returns boolean
+language sql immutable as $$
+    select child.state in ('discarded', 'cancelled') and child.steps = 0 and not gaia.has_never_run(child)
+        and (child.keeps_key or not gaia.was_refused(child))
+        -- An operator has found out that it had no effect.
+        and (gaia.last_error(child.errors)).kind is distinct from 'resolved'
+$$;
+
 -- Whether a step is a call that has no result yet, and whose child may still run.
 create or replace function gaia.is_open_call(step gaia.step) returns boolean
 language sql immutable as $$
@@ -75,7 +85,7 @@ end $$;
 create or replace function gaia.is_guarded(step gaia.step, job gaia.job) returns boolean
 language plpgsql stable as $$
 begin
-    if step.is_skipped or step.state in ('skipped', 'withdrawn', 'again') or step.kind in ('all', 'first')
+    if step.is_skipped or step.is_waived or step.state in ('skipped', 'withdrawn', 'again') or step.kind in ('all', 'first')
         or starts_with(step.name, 'undo:')
         or (case
             when step.state = 'waiting' then step.kind <> 'sleep' or step.until > now()
@@ -90,6 +100,13 @@ begin
     end if;
     return not gaia.is_undone(step);
 end $$;
+
+-- Returns the step whose signal the handler could not decode, if the job has failed for that reason. A plain retry reads that signal again.
+create or replace function gaia.undecodable_signal(job gaia.job) returns setof gaia.step
+language sql stable as $$
+    select * from gaia.step_by_name(job.subsystem, job.key, (gaia.last_error(job.errors)).step) step
+    where gaia.why_ended(job.state, job.errors) = 'undecodable-step' and step.kind = 'signal' and step.state = 'succeeded'
+$$;
 
 -- Returns the first step that has failed in the job's current attempt and has attempts left. It decides how that attempt ends.
 create or replace function gaia.retrying_step(job gaia.job) returns setof gaia.step

@@ -128,6 +128,7 @@ begin
     step.can_resume := false;
     step.is_stopping := false;
     step.is_skipped := false;
+    step.is_waived := false;
     step.is_told := false;
     return step;
 end $$;
@@ -246,14 +247,19 @@ begin
     end if;
 end $$;
 
--- Lets a locked job go on without one of its steps. The step needs no undo, a replay need not reach it, and if it has no result, it has
--- had no effect.
+-- Lets a locked job go on without one of its steps. A replay need not reach the step. If it has no result and the handler reaches it all
+-- the same, it begins again. Only a job that winds down gives up the step's undo. In any other job the handler may still declare that undo,
+-- and if it does not, the operator decides when the job winds down.
 create or replace function gaia.skip_step(locked gaia.job, the_name text) returns void
 language plpgsql as $$
+declare
+    -- If a deploy has stopped the job, the operator says that the step is gone, and not that it has had no effect.
+    keeps_doubt constant boolean := gaia.has_skipped_step(locked);
 begin
     perform gaia.withdraw_waits(locked, array[the_name]);
     update gaia.step
-    set is_skipped = finished_at is not null, is_in_doubt = false, keeps_key = false, failures = 0,
+    set is_skipped = finished_at is not null and (locked.is_undoing or undo is null), is_waived = not locked.is_undoing,
+        is_in_doubt = keeps_doubt and undo is not null and gaia.is_uncertain(step), keeps_key = keeps_doubt and keeps_key, failures = 0,
         state = case when finished_at is null then 'skipped' else state end, output = case when finished_at is not null then output end
     where key = locked.key and subsystem = locked.subsystem and name = the_name;
     perform gaia.count_steps(locked.subsystem, locked.key);
@@ -424,7 +430,7 @@ begin
     where key = locked.key and subsystem = locked.subsystem and name = any (names) and kind in ('all', 'first');
     update gaia.step
     set state = 'again', output = null, finished_at = null, steps_before = null, awaited_by = null, is_told = false, member_of = null,
-        is_stopping = false, is_skipped = false, failures = 0, failed_token = null, use_number = 0,
+        is_stopping = false, is_skipped = false, is_waived = false, failures = 0, failed_token = null, use_number = 0,
         -- An operator repeats an at-most-once step only if it has had no effect, or if its effect does not matter.
         is_in_doubt = state <> 'started' and gaia.is_uncertain(step)
     where key = locked.key and subsystem = locked.subsystem and name = any (names);

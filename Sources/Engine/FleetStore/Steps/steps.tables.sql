@@ -42,12 +42,15 @@ create table gaia.step (
     -- Not null if the step has an undo. With 'on-failure', the undo also runs if the job fails for good.
     undo text check (undo in ('on-cancel', 'on-failure')),
     is_repeatable boolean not null default true,
-    -- Some try of the step may have had its effect: it was interrupted, or it failed without a definite refusal.
+    -- Some try of the step may have had its effect: it was interrupted, or it failed without a definite refusal. For a call, see
+    -- gaia.leaves_doubt.
     is_in_doubt boolean not null default false,
     -- The step was tried with an earlier payload of the job, and not refused. So no correction gives it a new idempotency key.
     keeps_key boolean not null default false,
     -- The step has ended, but it needs no undo, and a replay need not reach it.
     is_skipped boolean not null default false,
+    -- The step was skipped while its job did not wind down. A replay need not reach it, but what it has done must still be undone.
+    is_waived boolean not null default false,
     -- How often its body has failed, and the token of the last attempt that reported a failure. Then the policy that came with it.
     failures integer not null default 0,
     failed_token bigint,

@@ -58,8 +58,8 @@ begin
             select case when child.state <> 'succeeded' then 'failed' when child.details_removed then 'removed' else child.state end,
                 case child.state when 'succeeded' then child.output
                     else (gaia.result_error(child.errors) || jsonb_build_object('state', child.state))::text end,
-                gaia.is_erased(child)
-            into wait.state, wait.output, is_erased
+                gaia.is_erased(child), wait.undo is not null and gaia.leaves_doubt(child)
+            into wait.state, wait.output, is_erased, wait.is_in_doubt
             from gaia.job child
             where subsystem = wait.child_subsystem and key = wait.child_key and state in ('succeeded', 'discarded', 'cancelled');
             continue when not found;
@@ -102,7 +102,8 @@ begin
             wait.output := null;
         end if;
         update gaia.step
-        set state = wait.state, output = wait.output, finished_at = now(), steps_before = greatest(locked.steps_begun, wait.began)
+        set state = wait.state, output = wait.output, finished_at = now(), steps_before = greatest(locked.steps_begun, wait.began),
+            is_in_doubt = wait.is_in_doubt
         where key = locked.key and subsystem = locked.subsystem and name = wait.name;
         bytes := bytes + coalesce(octet_length(wait.output), 0);
     end loop;
@@ -140,12 +141,16 @@ begin
     else
         wait := gaia.begun_step(locked, stored, verb, the_name, options);
         if verb = 'call' then
-            select * into wait.child_subsystem, wait.child_key, flaw
-            from gaia.start_child(locked, the_name, value::jsonb, gaia.is_open_call(stored) is true);
-            if flaw is null and stored.began = 0 and (stored.child_subsystem, stored.child_key) = (wait.child_subsystem, wait.child_key)
-                and exists (select from gaia.job_by_key(wait.child_subsystem, wait.child_key) where state = 'succeeded') then
+            -- The call was undone. Its child has succeeded, or an operator has said so.
+            if stored.began = 0 and stored.child_key = value::jsonb ->> 'key'
+                and stored.child_subsystem = split_part(value::jsonb ->> 'type', '.', 1) and exists (
+                    select from gaia.job_by_key(stored.child_subsystem, stored.child_key)
+                    where state = 'succeeded' or created_at <= stored.started_at) then
                 flaw := format('%s/%s has succeeded before the job wound down, and its result no longer holds; '
-                    'call a job with another key, or leave the key out', wait.child_subsystem, wait.child_key);
+                    'call a job with another key, or leave the key out', stored.child_subsystem, stored.child_key);
+            else
+                select * into wait.child_subsystem, wait.child_key, flaw
+                from gaia.start_child(locked, the_name, value::jsonb, gaia.is_open_call(stored) is true);
             end if;
             if flaw is not null or wait.child_key is null then
                 answer := case when flaw is null then 'stale' else 'invalid' end;

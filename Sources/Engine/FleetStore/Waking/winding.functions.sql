@@ -43,14 +43,17 @@ language sql stable as $$
         from gaia.outstanding_undos(job.subsystem, job.key) step, gaia.step_by_name(job.subsystem, job.key, 'undo:' || step.name) its_undo
         where its_undo.state = 'failed'
         union all
-        select 2, number, 'undo.missed', name, format('the step ''%s'' needs its undo, but the replay of the handler has not run it', name)
+        select 2, number, 'undo.missed', name, format(
+            'the step ''%s'' needs its undo, but the replay of the handler has not run it; a recorded result may not decode, '
+            'or a deploy may have changed the handler', name)
         from gaia.outstanding_undos(job.subsystem, job.key)
         union all
         select 3, number, 'undo.unknown', name, format(
             'the step ''%s'' has no result, but may have had its effect, so it cannot be undone', name)
         from gaia.steps_of(job.subsystem, job.key) step where undo is not null and gaia.is_uncertain(step)
     ) problem
-    order by rank, number desc
+    -- A replay cannot pass a step that it misses, so it misses the later ones too. The earliest is the one to look at.
+    order by rank, case code when 'undo.missed' then number else -number end
     limit 1
 $$;
 

@@ -47,6 +47,8 @@ begin
         where case
             when caller.state = 'succeeded' or gaia.is_followed(step) or heeds_people and gaia.is_given_up(caller) then false
             when step.state = 'skipped' or step.is_skipped then false
+            -- An operator has given the call its result, or the call was undone. So it never uses this child again.
+            when child.state <> 'succeeded' and (gaia.is_done(step) or step.began = 0) then false
             -- Another branch was chosen. The call is made again only if that branch has failed, and a retry reopens the group.
             when step.state = 'withdrawn' and step.member_of is not null and (caller.finished_at is null or not exists (
                 select from gaia.steps_of(step.subsystem, step.key) chosen

@@ -278,7 +278,7 @@ extension DashboardPages {
                 "\nDo this only if it had no effect. Its group goes on, and jobs that need it to succeed are cancelled. Steps that have an undo are undone."
         } else if decision == "skipped" {
             question +=
-                "\nThe job goes on, and does not undo it. If it has no result or a new name, and the handler reaches it, it runs again."
+                "\nIf it has a new name or no result, and the handler reaches it, it runs again. If the job winds down now, it does not undo the step."
         } else if let undone = step.flatMap({ StepUndo.step(undoneBy: $0) }) {
             question =
                 "Is the step '\(undone)' undone?\nThe fleet then does not run its undo, and goes on with the others."
@@ -286,7 +286,7 @@ extension DashboardPages {
             question +=
                 step == nil
                 ? "\nIt gets no result. To enter one, go back and use the form on the job's page."
-                : "\nIt gets no result. If the handler expects one, the job is discarded. To enter one, go back."
+                : "\nIt gets no result. If the handler or an undo expects one, the job stops again. To enter one, go back."
         }
         return Action(
             ResolveJob(job, as: decision, step: step, output: output, reason: self["reason"], token: seenToken),

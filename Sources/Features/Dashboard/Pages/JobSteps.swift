@@ -39,8 +39,10 @@ extension DashboardPages {
             let notes = StepRecord.notes(on: RawJSON(unchecked: step.document)).map { "· \($0) " }.joined()
             let details: HTML =
                 "\(step.kind.rawValue) \(target(of: step)) \(notes, max: 300)\(end(of: step))\(result(of: step))"
+            // An `all` has a row only if a branch has stopped it.
+            let shownState: String = step.kind == .all && step.state == "succeeded" ? "stopped" : step.shownState
             return TimelineTable.Row(
-                name: "\(name, max: 200) <small>\(details)</small>", state: .state(step.shownState), lanes: [[span]],
+                name: "\(name, max: 200) <small>\(details)</small>", state: .state(shownState), lanes: [[span]],
                 depth: 1)
         }
         // Steps must not paint over a failed attempt.
@@ -70,6 +72,8 @@ extension DashboardPages {
 
     private func result(of step: StepRecord) -> HTML {
         guard let output = step.output else { return step.isOutputHidden ? .concealed : "" }
+        if let outcome = step.groupOutcome { return "\(outcome)" }
+        if output.text == "null" { return "" }
         let whole = address("/job.json", ["id": self["id"], "step": step.name])
         return
             "<code>\(output.text, max: 120)</code>\(if: output.bytes > 80, " <a href='\(whole)'>\(output.bytes) bytes</a>")"

@@ -92,6 +92,9 @@ extension RetryPlan.Line {
             "\(other ?? "another job") has already handled its failure, for example with a refund, and that is not undone"
         case "caught":
             "its caller\(other.map { " \($0)" } ?? "") has gone on without it, and may have done the work in another way"
+        case "undecodable-signal":
+            "it reads the same signal again, and fails again unless a deploy has made that readable. "
+                + "To drop the signal, repeat the step\(other.map { " '\($0)'" } ?? "") with --repeat"
         case "clean-up":
             "it has run, and that is not undone; it waits again, and runs again with new keys if it is needed. "
                 + "If it undid other jobs, name those too"

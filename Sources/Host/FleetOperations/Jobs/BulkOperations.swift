@@ -114,7 +114,7 @@ package struct BulkView: Codable, Sendable {
         switch verb {
         case .retry:
             "The jobs run again in waves of 1, 5, 25 and so on, and keep their succeeded steps. Jobs that fail after this count "
-                + "are left alone. So are indeterminate jobs, and decisions of people and handlers."
+                + "are left alone. So are decisions of people and handlers, and indeterminate jobs unless a deploy has stopped them."
         case .cancel:
             "Waiting jobs will not run, and workers stop the running ones. Jobs that need them to succeed are cancelled too. "
                 + "Jobs that arrive later are left alone. You can take the cancel back, except for jobs that have undone steps."

@@ -92,7 +92,7 @@ package struct ListSteps: FleetOperation {
 package struct ResolveJob: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/jobs/{subsystem}/{key}/resolve", needs: .grant(.operate), .control,
-        "Decide about an indeterminate job or step. While a step is `started`, name it, or discard the job. The job goes on when no such step is left. If it had no effect, retry the job instead. `skipped` lets the job go on without a step: it needs no undo, has had no effect, or was removed by a deploy. The step `undo:NAME` with `succeeded` says that NAME was undone by hand. `discarded` ends a job that is stuck while it winds down, without more undos.",
+        "Decide about an indeterminate job or step. While a step is `started`, name it, or discard the job. The job goes on when no such step is left. If it had no effect, retry the job instead. `skipped` lets the job go on without a step: it has had no effect, or was removed by a deploy. It gives up the step's undo only if the job winds down. While such a job is stuck, `succeeded` with `output` replaces the result of a step that is not undone. The step `undo:NAME` with `succeeded` says that NAME was undone by hand. `discarded` ends a job that is stuck while it winds down, without more undos.",
         id: "resolve",
         members: [
             "decision": .choice(["succeeded", "discarded", "skipped"]), "step": "The step that the decision is about.",

@@ -115,6 +115,8 @@ class Record:
                 advice = (
                     "deploy a handler that accepts it, resolve the step with a valid output, or repeat it if that does no harm"
                 )
+                if step.get("kind") == "signal":
+                    advice = "drop the signal by a retry with --repeat and this step, or deploy a handler that accepts it"
                 error = self.flaw("step.undecodable", f"the step '{name}' has a result of another type: {cause}; {advice}")
         elif "error" not in step:
             error = StepError("step.invalid", f"the step '{name}' is {step['state']}, and has no result; give it another name")

@@ -444,7 +444,7 @@ class _Job:
         elif failures:
             self.end("indeterminate", "undo.failed", f"'{failures[0].name}' has failed: {(failures[0].error or {})['message']}")
         elif outstanding:
-            self.end("indeterminate", "undo.missed", f"the replay has not found the undo of '{outstanding[-1].name}'")
+            self.end("indeterminate", "undo.missed", f"the replay has not found the undo of '{outstanding[0].name}'")
         elif unknown:
             self.end("indeterminate", "undo.unknown", f"nobody knows whether '{unknown[0].name}' has had its effect")
         else:
