@@ -74,6 +74,14 @@ EXAMPLES = {
         *[send(Instruction("once"), SIGNAL), work(), Action("deploy"), Action("wake"), work()],
         *[Action("deploy"), Action("retry")],
     ],
+    "a step that is skipped after a deploy keeps its undo": [
+        *[send(CHARGE, SIGNAL), work(), Action("deploy"), Action("wake"), work()],
+        *[Action("resolve", number=3), work(), Action("cancel")],
+    ],
+    "a hotel that is cancelled in its request is in doubt": [
+        *[send(call(undo="step")), work(), work("hang"), Action("cancel")],
+        *[Action("resolve"), work()],
+    ],
     "a charge whose answer was lost keeps its key": [
         send(Instruction("step", attempts=1)),
         work("own"),

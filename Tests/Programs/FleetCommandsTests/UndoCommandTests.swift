@@ -107,7 +107,9 @@ struct UndoCommandTests {
                 let job = try await fleet.job("k")
                 return job?.finishedAt != nil && job?.outstandingUndos == 0 && shop.refunds.value == 1
             }
-            try await gaia(fleet, "job explain k", saying: "It has undone 'charge'.")
+            try await gaia(
+                fleet, "job explain k", saying: "It has undone 'charge'.", "step 'charge' succeeded: 4711",
+                "step 'charge' undone")
         }
     }
 
@@ -126,12 +128,41 @@ struct UndoCommandTests {
             try await gaia(fleet, "job signal test/k approved")
             try await wait(fleet, "k", "indeterminate")
             try await gaia(fleet, "status", saying: "A deploy has stopped test/k")
-            try await gaia(fleet, "job explain k", saying: "gaia job resolve test/k --step charge --as skipped")
+            try await gaia(
+                fleet, "job explain k", saying: "Do not skip the step if it was only renamed",
+                "gaia job resolve test/k --step charge --as skipped")
             shop.chargeName.update { $0 = "charge" }
             try await follow(fleet, "k", "job retry test/k")
             try await wait(fleet, "k", "succeeded")
             #expect(shop.charges.value == 1)
         }
+    }
+
+    @Test("The advice for a signal that does not decode drops that signal", .long)
+    func badSignal() async throws {
+        let definition = Work.definition(Recorder()) { _, context in
+            let number = try await context.signal("approved", as: Int.self)
+            return String(number)
+        }
+        try await TestFleet.use(dispatchers: 1, definitions: [definition]) { fleet in
+            try await fleet.enqueue([try Job(Work(), key: "k")])
+            try await wait(fleet, "k", "awaiting-signal")
+            try await gaia(fleet, "job signal test/k approved --payload true")
+            try await wait(fleet, "k", "discarded")
+            try await follow(fleet, "k", "job retry test/k --repeat approved --yes")
+            try await wait(fleet, "k", "awaiting-signal")
+            try await gaia(fleet, "job signal test/k approved --payload 7")
+            try await wait(fleet, "k", "succeeded")
+        }
+    }
+
+    @Test("A group says which branch has stopped or won it, counted from 1")
+    func groups() throws {
+        func outcome(_ kind: String) throws -> String? {
+            StepRecord.outcome(ofGroup: try RawJSON(#"{"kind":"\#(kind)","output":{"branch":1}}"#))
+        }
+        let found: [String?] = [try outcome("all"), try outcome("first"), try outcome("step")]
+        #expect(found == ["stopped by branch 2", "won by branch 2", nil])
     }
 
     @Test("A step with more attempts than its job counts its own", .long)

@@ -142,7 +142,9 @@ extension AttemptSteps {
     // MARK: Winding down
 
     /// Runs the handler itself. If the job winds down, that only finds its undos, and they run afterwards, the newest first.
-    func runHandler(hasMiddleware: Bool, _ handler: () async throws -> String) async throws -> String {
+    func runHandler(hasMiddleware: Bool, context: JobContext, _ handler: () async throws -> String) async throws
+        -> String
+    {
         guard undoReason != nil else { return try await watchingChildren(hasMiddleware: hasMiddleware, handler) }
         let record = try await record()
         let outstanding = Set(record.steps { name, _ in record.hasOutstandingUndo(name) }.keys)
@@ -152,6 +154,9 @@ extension AttemptSteps {
         } catch {
             // The next attempt may get further.
             if Self.mayPass(error), !read(\.missedUndos.isEmpty) { throw error }
+            if !(error is JobCancellation), !read(\.missedUndos.isEmpty) {
+                context.log("the replay has failed before it found all undos: \(error)", level: .warning)
+            }
         }
         var place = place
         place.isUndo = true

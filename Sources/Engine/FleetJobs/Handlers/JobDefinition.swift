@@ -367,7 +367,7 @@ public struct JobDefinition: Sendable {
                 undo: undoesOnFailure ? .onFailure : .onCancel
             ) { context in
                 guard let steps = context.steps else { return try await run(parameters, context) }
-                return try await steps.runHandler(hasMiddleware: !context.middleware.isEmpty) {
+                return try await steps.runHandler(hasMiddleware: !context.middleware.isEmpty, context: context) {
                     try await run(parameters, context)
                 }
             }
