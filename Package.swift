@@ -575,7 +575,9 @@ let package = Package(
         usersService("example-service", at: "Sources/Programs/ExampleService"),
         usersService("export-service", at: "docs/examples/export/Sources"),
         // For the test of the model, in Tests/Model.
-        usersService("puppet-worker", at: "Tests/Support/PuppetWorker"),
+        .executableTarget(
+            name: "puppet-worker", dependencies: ["GAIAFleet"], path: "Tests/Support/PuppetWorker",
+            swiftSettings: strict, linkerSettings: fastLinker),
 
         // The programs from outside, with real servers.
         programs.tests("FleetTests", ["RawAMQP", "FleetStatus", "FleetStore", "WebTestKit"]),

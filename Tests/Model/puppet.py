@@ -154,6 +154,7 @@ async def connect(job: Job) -> AsyncIterator[Puppet]:
 
 
 async def handle(parameters: dict[str, Any], job: Job) -> None:
+    job._attempt.step_grace_seconds = 0  # A body that hangs would only use it up.
     async with connect(job) as puppet:
         await puppet.perform(parameters["version"])
 

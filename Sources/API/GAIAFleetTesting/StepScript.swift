@@ -64,6 +64,7 @@ public struct ScriptEntry: Sendable {
     }
 
     /// Cancels the job when this wait has begun, or when the body of this step has run and its outcome is not yet recorded.
+    /// So the step outlasts any grace. For one that ends within its grace, cancel the job after the step.
     public static func cancel(during step: String) -> ScriptEntry {
         ScriptEntry(name: step, content: .cancelAtStep(.during))
     }

@@ -4,7 +4,8 @@ import Synchronization
 /// The task in which a handler runs. It is not the child of a task group, because it must be cancelled alone. `cancel()` can be
 /// called before the task is set.
 package final class HandlerTask: Sendable {
-    private let state = Mutex((task: Task<Void, Never>?.none, isCancelled: false, hasEnded: false))
+    private let state = Mutex(
+        (task: Task<Void, Never>?.none, cancelledAt: ContinuousClock.Instant?.none, hasEnded: false))
     /// Its spans, if it is traced.
     let trace = Mutex<AttemptTrace?>(nil)
 
@@ -17,7 +18,7 @@ package final class HandlerTask: Sendable {
     func set(_ task: Task<Void, Never>) {
         let isCancelled = state.withLock { state in
             if !state.hasEnded { state.task = task }
-            return state.isCancelled
+            return state.cancelledAt != nil
         }
         if isCancelled { task.cancel() }
     }
@@ -25,9 +26,14 @@ package final class HandlerTask: Sendable {
     /// Frees the task's stack now, and not only when the job is acknowledged. The next handler can then reuse that memory.
     func end() { state.withLock { ($0.task, $0.hasEnded) = (nil, true) } }
 
+    func isCancelled(forAtLeast time: Duration) -> Bool {
+        guard let since = state.withLock({ $0.cancelledAt }) else { return false }
+        return ContinuousClock.now - since >= time
+    }
+
     func cancel() {
         let task = state.withLock { state in
-            state.isCancelled = true
+            state.cancelledAt = state.cancelledAt ?? ContinuousClock.now
             return state.task
         }
         task?.cancel()

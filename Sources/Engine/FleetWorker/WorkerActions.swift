@@ -45,7 +45,7 @@ extension Worker {
             }
         case .run(let runs): start(runs)
         // Cancelling a task calls its cancellation handlers, which can block.
-        case .cancel(let runs): for run in runs { Task(executorPreference: upkeepThreads) { run.handler.cancel() } }
+        case .cancel(let runs): for run in runs { Task(executorPreference: upkeepThreads) { self.interrupt(run) } }
         case .conclude(let batch): conclude(batch)
         case .acknowledge(let tags): consumer.acknowledge(tags)
         case .requeue(let tags): consumer.reject(tags, requeue: true)
@@ -161,6 +161,14 @@ extension Worker {
             else { return outcome }
             return .handedBack
         }
+    }
+
+    /// No grace goes beyond the time limit of the attempt.
+    private func interrupt(_ run: Run) {
+        let hasGrace = state.withLock { $0.core?.running.entries[run.identity]?.hasGrace } == true
+        let left = run.arrival.definition.timeout - (ContinuousClock.now - run.startedAt)
+        guard let steps = run.handler.steps.withLock({ $0 }) else { return run.handler.cancel() }
+        steps.afterGrace(atMost: hasGrace ? left : .zero) { [handler = run.handler] in handler.cancel() }
     }
 
     private func confirm(_ enqueued: EnqueuedJobs, of run: Run) async {

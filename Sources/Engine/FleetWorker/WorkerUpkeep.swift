@@ -145,7 +145,11 @@ extension Worker {
         return notices.compactMap(\.self)
     }
 
-    private var notStopping: [Run] { state.withLock { $0.core?.running.notStopping(at: .now) ?? [] } }
+    private var notStopping: [Run] {
+        let runs: [Run] = state.withLock { $0.core?.running.notStopping(at: .now) ?? [] }
+        // The grace of a step can have delayed the cancellation.
+        return runs.filter { $0.handler.isCancelled(forAtLeast: Interruption.grace) }
+    }
 
     /// Logs each handler that ignores its cancellation. The next renewal of the lease tells the ledger.
     func reportHandlersThatDoNotStop() async {

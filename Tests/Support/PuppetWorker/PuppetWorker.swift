@@ -11,6 +11,8 @@ enum PuppetWorker {
             let definitions = try ["work", "brief", "saga", "once"].map { name in
                 JobDefinition(Script.self, isRepeatable: name != "once", undoesOnFailure: name == "saga") {
                     (script, context) -> Void in
+                    // A body that hangs would only use it up.
+                    context.setStepGrace(.zero)
                     try await Puppet(context).perform(script)
                 }.renamed(try JobType(validating: "\(subsystem).\(name).v1"))
             }

@@ -4,6 +4,7 @@ Each effect is a line in the file `events`. The file `deployed` stands for a dep
 """
 
 import asyncio
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import timedelta
@@ -116,6 +117,33 @@ def regret(params: Params, job: PlainJob) -> None:
     else:
         fleet.handle(job.id).cancel()
         job.step_at_most_once("ship", effect, "ship")
+
+
+def slow_charge(params: Params, job: JobFacts) -> str:
+    """Ends only after the request to stop has arrived."""
+    note("charge")
+    while not job._attempt.deferred or params.get("hangs"):
+        job.check()
+        time.sleep(0.01)
+    job.check()
+    return "charge"
+
+
+@fleet.job(f"{SUBSYSTEM}.slow.v1")
+async def slow(params: Params, job: Job) -> None:
+    async def charge() -> str:
+        return await asyncio.to_thread(slow_charge, params, job)
+
+    job._attempt.step_grace_seconds = params["grace"]
+    await (job.step_at_most_once if params.get("once") else job.step)("charge", charge, undo=undo)
+    await job.step("ship", effect, "ship")
+
+
+@fleet.job(f"{SUBSYSTEM}.slow-plain.v1")
+def slow_plain(params: Params, job: PlainJob) -> None:
+    job._attempt.step_grace_seconds = params["grace"]
+    (job.step_at_most_once if params.get("once") else job.step)("charge", slow_charge, params, job, undo=undo)
+    job.step("ship", effect, "ship")
 
 
 @fleet.job(f"{SUBSYSTEM}.flight.v1")

@@ -52,6 +52,29 @@ def test_an_order_that_is_cancelled_inside_a_later_step_is_refunded(rig: Rig) ->
     assert (end(job)[0], rig.events()) == ("cancelled", BOUGHT + UNDONE)
 
 
+@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("once", [False, True])
+def test_a_step_with_an_undo_can_end_after_a_cancel_and_is_undone(rig: Rig, form: str, once: bool) -> None:
+    job = rig.send(f"slow{form}", {"grace": 3600, "once": once})
+    rig.wait_for("charge")
+    job.cancel()
+    assert (end(job)[0], rig.events()) == ("cancelled", ["charge", "undo charge"])
+
+
+@pytest.mark.long
+def test_a_step_with_an_undo_can_end_after_the_deadline_and_is_undone(rig: Rig) -> None:
+    job = rig.send("slow", {"grace": 3600}, deadline=timedelta(seconds=8))
+    assert (end(job), rig.events()) == (("discarded", "deadline"), ["charge", "undo charge"])
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_a_step_that_outlasts_its_grace_is_in_doubt(rig: Rig, form: str) -> None:
+    job = rig.send(f"slow{form}", {"grace": 0.01, "hangs": True})
+    rig.wait_for("charge")
+    job.cancel()
+    assert (end(job), rig.events()) == (("indeterminate", "undo.unknown"), ["charge"])
+
+
 @pytest.mark.parametrize("where", ["step", "handler"])
 def test_an_order_does_not_ship_if_it_is_cancelled_just_before(rig: Rig, where: str) -> None:
     """The handler cancels its own job, so that it goes on long before the worker's next renewal."""
@@ -166,14 +189,17 @@ def test_a_cancelled_job_does_not_ship_after_a_deploy_has_removed_its_wait(rig: 
     assert (end(job)[0], rig.events()) == ("cancelled", ["charge", "undo charge"])
 
 
-def test_the_test_kit_replays_the_record_of_a_real_job(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_test_kit_replays_the_record_of_a_real_job(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     job = waiting(rig.send("deployed", {"change": "renamed"}))
     text = rig.gaia("job", "steps", job.id, "--record").replace(rig.subsystem, "shop")
     monkeypatch.setattr("handlers.FOLDER", rig.folder)
     assert testing.replay(orders.fleet, text) == "approved"
     rig.open("deployed")
-    with pytest.raises(testing.ReplayError, match="formerly='charge'"):
+    with pytest.raises(testing.ReplayError, match="formerly='charge'") as raised:
         testing.replay(orders.fleet, text)
+    assert (raised.value.__cause__, [one for one in caplog.records if one.exc_info]) == (None, [])
 
 
 @pytest.mark.parametrize(("answer", "is_same"), [("lost", True), ("refused", False)])

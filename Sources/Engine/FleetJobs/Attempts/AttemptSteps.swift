@@ -25,6 +25,7 @@ package final class AttemptSteps: Sendable {
         var missedUndos: Set<ExactText> = []
         var undos: [(number: Int, run: @Sendable () async throws -> Void)] = []
         var isTiming = false
+        var grace = StepGrace()
         /// While the job winds down: child tasks have had their time to reach the missed undos, before a cancellation and before
         /// a recorded failure. The handler can catch the latter and go on, so each has its own time.
         var hasAwaitedUndos = (cancellation: false, failure: false)

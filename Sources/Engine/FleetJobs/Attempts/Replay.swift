@@ -90,6 +90,7 @@ extension AttemptSteps {
             await awaitUndosOfOtherTasks(beforeFailure: false)
             throw cancellation
         }
+        try await stopAfterGrace()
         let place = place
         let mustHold = try update { state in
             if place.body == nil, state.attempt.isStopped(place.branch) { throw BranchStopped() }

@@ -92,12 +92,14 @@ extension AttemptSteps {
         if !isRepeatable, place.body == nil, shouldHandBack() {
             throw StepBody.Parked(ending: AttemptEnding(rank: .handBack, outcome: .handedBack))
         }
+        try await stopAfterGrace()
         let (use, isOwnTask) = try update { state in
             let isOwnTask = state.attempt[branch: place.branch].task == task
             if place.body == nil {
                 if state.attempt.isClosed { throw JobSuspension() }
                 state.attempt.beginStep(visit.name, inChildTask: isOwnTask ? nil : task)
             }
+            if visit.undo != nil { state.grace.steps += 1 }
             // The body can call gaia.record_step.
             state.hasWritten = true
             return (state.attempt.progress, isOwnTask)
@@ -105,8 +107,15 @@ extension AttemptSteps {
         defer { update { $0.attempt.endStep(visit.name) } }
         let hasIntent = !isRepeatable || visit.undo != nil
         let step = StepTry(visit: visit, isRepeatable: isRepeatable, retry: retry, use: hasIntent ? use : nil)
-        let answer =
-            hasIntent && !isOwnTask ? try await shield(step, body) : try await run(step, isUnwanted: { false }, body)
+        let result: Result<StepAnswer, any Error>
+        do {
+            let isShielded = hasIntent && !isOwnTask
+            result = .success(
+                isShielded ? try await shield(step, body) : try await run(step, isUnwanted: { false }, body))
+        } catch { result = .failure(error) }
+        if visit.undo != nil { endProtectedStep() }
+        try await stopAfterGrace()
+        let answer = try result.get()
         // The step has ended, so no replay can reach the steps in its body any more. gaia.is_guarded has the same rule.
         update { state in
             for nested in state.record?.steps(within: visit.name) ?? [] { state.attempt.reach(nested) }
@@ -153,7 +162,9 @@ extension AttemptSteps {
     ) async throws -> StepAnswer {
         if let use = step.use {
             if let end = try await start(step, use: use) { return end }
-            if Task.isCancelled || isUnwanted() || read({ $0.attempt.isOver || $0.attempt.isInterrupted }) {
+            if Task.isCancelled || isUnwanted() || mustStopAfterGrace
+                || read({ $0.attempt.isOver || $0.attempt.isInterrupted })
+            {
                 try await forget(step)
                 throw CancellationError()
             }

@@ -11,6 +11,16 @@ package enum Interruption: Sendable, Equatable {
     /// Somebody cancelled the job, for this reason.
     case cancelled(String)
 
+    /// Whether steps with an undo can first end. The job winds down, and needs their results.
+    package var isGraceful: Bool {
+        switch self {
+        case .cancelled, .deadline: true
+        case .timeout, .handBack: false
+        }
+    }
+
+    /// How long they can take for that. The Python client has the same constant.
+    package static let stepGrace: Duration = .seconds(5)
     /// How long a cancelled handler can take to end. After that its worker reports it. Its job stays `running`.
     package static let grace: Duration = .seconds(5)
     /// How often a worker checks time limits.

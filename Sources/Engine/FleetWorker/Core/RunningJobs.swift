@@ -40,6 +40,8 @@ package struct RunningJobs: Sendable {
         /// Whether the ledger has the only copy of the job: it was picked from the backlog, or its message was acknowledged.
         var isOnlyInLedger = false
         package var interruption: Interruption?
+        /// Whether its steps with an undo can still delay the interruption.
+        var hasGrace = false
         var interruptedAt: ContinuousClock.Instant?
         /// Whether its handler has ended. Its outcome waits to be written to the ledger.
         package var isSettled = false
@@ -162,17 +164,19 @@ package struct RunningJobs: Sendable {
         return runs.inOrder
     }
 
-    /// Jobs that are already interrupted keep their reason.
+    /// Jobs that are already interrupted keep their reason. But a reason without a grace ends the grace of an earlier one.
     ///
     /// - Returns: the jobs whose handlers must be cancelled now.
     mutating func interrupt(_ runs: [Run], because why: (Run) -> Interruption, at now: ContinuousClock.Instant) -> [Run]
     {
         var interrupted: [Run] = []
         for run in runs {
-            guard let entry = entries[run.identity], entry.run === run, !entry.isSettled, entry.interruption == nil
-            else { continue }
-            entries[run.identity]?.interruption = why(run)
-            entries[run.identity]?.interruptedAt = now
+            guard let entry = entries[run.identity], entry.run === run, !entry.isSettled else { continue }
+            let reason = why(run)
+            guard entry.interruption == nil || entry.hasGrace && !reason.isGraceful else { continue }
+            entries[run.identity]?.interruption = entry.interruption ?? reason
+            entries[run.identity]?.interruptedAt = entry.interruptedAt ?? now
+            entries[run.identity]?.hasGrace = reason.isGraceful
             interrupted.append(run)
         }
         return interrupted.inOrder

@@ -3,8 +3,9 @@
 import logging
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent import futures
+from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import timedelta
@@ -12,7 +13,7 @@ from functools import partial
 from typing import Any, Literal
 from weakref import WeakSet
 
-from .connection import in_thread, log, to_json
+from .connection import OwnThread, in_thread, log, to_json
 from .enqueued import EnqueuedJobs
 from .errors import Busy, Cancelled, Failure, FleetError, Snooze, StepError, StepFailed, Stopped, Suspended
 from .options import milliseconds
@@ -22,6 +23,9 @@ Reason = Literal["cancelled", "timeout", "deadline", "handed-back", "lost"]
 Request = Callable[["Attempt", str, dict[str, Any], int], Any]
 """Sends a verb with its members for an attempt. The server can wait for the given seconds."""
 
+STEP_GRACE_SECONDS = 5.0  # How long a step with an undo can go on after one of the GRACEFUL reasons. Swift has the same.
+GRACEFUL = ("cancelled", "deadline")
+PROTECTED = 2  # In the memory that says which jobs have begun: this one is in a step with an undo.
 LOG_LINES_MAX = 500
 LOG_LINE_BYTES_MAX = 2000
 PAUSE_MAX = timedelta(days=1)
@@ -100,6 +104,11 @@ class Attempt:
         self.stopped: futures.Future[Reason] = futures.Future()
         self.has_ended = False
         self.grace_seconds = 2.0  # How long a handler that must stop still waits for the record of a step.
+        self.step_grace_seconds = STEP_GRACE_SECONDS
+        self.deferred: Reason | None = None  # Why it must stop, if steps with an undo have delayed that.
+        self.on_protection: Callable[[bool], None] = lambda _: None  # Learns whether such steps are in progress.
+        self.is_rehearsal = False  # No real job has this outcome.
+        self._protected_steps = 0
         self.error: BaseException | None = None
         self.progress: dict[str, Any] = {}
         self._lock = threading.Lock()
@@ -128,10 +137,43 @@ class Attempt:
             return self.steps
 
     def stop(self, reason: Reason) -> None:
-        """Asks the handler to stop. The first reason counts."""
+        """Asks the handler to stop. The first reason counts.
+
+        After a cancel or a deadline, the steps with an undo first get a grace to end, because an undo needs their results.
+        """
         with self._lock:
-            if not self.stopped.done():
-                self.stopped.set_result(reason)
+            if reason not in GRACEFUL or not self._protected_steps or not self.step_grace_seconds:
+                self._stop_now(reason)
+            elif not self.deferred and not self.stopped.done():
+                self.deferred = reason
+                try:
+                    OwnThread(target=self._end_grace, args=[reason], daemon=True).start()
+                except RuntimeError:  # Without a thread, nothing would limit the grace.
+                    self._stop_now(reason)
+
+    def _end_grace(self, reason: Reason) -> None:
+        futures.wait([self.stopped], self.step_grace_seconds)
+        with self._lock:
+            self._stop_now(reason)
+
+    def _stop_now(self, reason: Reason) -> None:
+        if not self.stopped.done():
+            self.stopped.set_result(self.deferred or reason)
+
+    @contextmanager
+    def protection(self) -> Iterator[None]:
+        """Surrounds a step with an undo."""
+        with self._lock:
+            self._protected_steps += 1
+            self.on_protection(True)
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._protected_steps -= 1
+                self.on_protection(self._protected_steps > 0)
+                if self.deferred and not self._protected_steps:
+                    self._stop_now(self.deferred)
 
     def check(self) -> None:
         if self.stopped.done() or self.has_ended:

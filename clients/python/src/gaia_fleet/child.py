@@ -26,7 +26,7 @@ from queue import SimpleQueue
 from typing import Any, TypeVar
 
 from . import runner, traces
-from .attempt import Attempt, JobLog, Outcome, Reason
+from .attempt import PROTECTED, Attempt, JobLog, Outcome, Reason, current
 from .connection import OwnThread, log, to_json
 from .fleet import Fleet
 from .hooks import around
@@ -140,6 +140,7 @@ class Child:
                 attempt = Attempt(claim, self.fleet.definitions[claim["type"]], request, self.draining)
                 attempt.grace_seconds = min(attempt.grace_seconds, grace_seconds)
                 self.jobs[slot] = Running(slot, attempt, attempt.progress, older_threads)
+                attempt.on_protection = partial(self.note_protection, slot)
                 (for_loop if attempt.definition.is_async else for_threads).append(self.jobs[slot])
             self.not_begun += len(claims)
             self.plain_count += len(for_threads)
@@ -172,6 +173,11 @@ class Child:
     def stop(self, slot: int, reason: Reason) -> None:
         if job := self.jobs.get(slot):
             job.attempt.stop(reason)
+
+    def note_protection(self, slot: int, is_protected: bool) -> None:
+        """The supervisor must not take the grace of a step for a hang. A message could come too late."""
+        if (job := self.jobs.get(slot)) and job.attempt is current.get() and os.getpid() == self.pid:
+            self.begun[slot] = PROTECTED if is_protected else 1
 
     # Running. Each job gets an empty context, because even a copy would share the objects in its variables.
 

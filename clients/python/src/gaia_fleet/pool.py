@@ -23,7 +23,7 @@ from functools import cache
 from typing import Any
 
 from . import system
-from .attempt import LOG_LINES_MAX, Outcome, Reason, failed
+from .attempt import GRACEFUL, LOG_LINES_MAX, PROTECTED, STEP_GRACE_SECONDS, Outcome, Reason, failed
 from .connection import log
 from .forkserver import JOBS_MAX, ForkServer
 
@@ -73,6 +73,7 @@ class Slot:
         self.deadline_at = math.inf if claim.get("deadline_ms") is None else now + claim["deadline_ms"] / 1000
         self.timeout_at = self.stopped_at = math.inf
         self.reason: Reason | None = None  # Why it must stop.
+        self.grace_ends_at = 0.0  # Until then, a step with an undo can delay that.
         self.held: Outcome | None = None  # The outcome of a handler that has stopped, while programs still run.
         self.pending: Outcome | None = None  # That of a handler whose threads or tasks still run. It counts after a kill.
         self.is_hung = False
@@ -250,9 +251,11 @@ class Pool:
     # Stopping handlers
 
     def stop(self, slot: Slot, reason: Reason) -> None:
-        """Asks the handler to stop. The first reason counts."""
-        if slot.is_running and not slot.reason:
-            slot.reason, slot.stopped_at = reason, time.monotonic()
+        """Asks the handler to stop. The first reason counts, but a later one can end the grace of a step."""
+        if slot.is_running and (not slot.reason or (slot.grace_ends_at and reason not in GRACEFUL)):
+            now = time.monotonic()
+            slot.reason, slot.stopped_at = slot.reason or reason, min(slot.stopped_at, now)
+            slot.grace_ends_at = now + STEP_GRACE_SECONDS if reason in GRACEFUL else 0
             if slot.process:
                 slot.process.channel.send("stop", slot.number, reason)
             else:
@@ -279,8 +282,12 @@ class Pool:
     def check_job(self, process: Process, slot: Slot, now: float, scan: Scan) -> None:
         if process.blocker_of(slot):
             slot.timeout_at += now - self.swept_at  # The fault of another job does not use its time.
-        if now >= min(slot.deadline_at, slot.timeout_at):
-            self.stop(slot, "deadline" if now >= slot.deadline_at else "timeout")
+        if now >= slot.deadline_at:
+            self.stop(slot, "deadline")
+        if now >= slot.timeout_at:
+            self.stop(slot, "timeout")
+        if slot.grace_ends_at and self.server.begun[slot.number] == PROTECTED:
+            slot.stopped_at = min(now, slot.grace_ends_at)  # Its time to stop begins after the grace.
         if slot.held and not _has_programs(process, slot, scan):
             self.finish(slot, slot.held)
         elif slot.held or now - slot.stopped_at > self.limits.grace_seconds:

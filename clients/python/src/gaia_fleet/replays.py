@@ -9,7 +9,7 @@ from typing import Any
 
 from . import threads
 from .attempt import Attempt, JobFacts, Outcome
-from .errors import Snooze, StepError
+from .errors import Snooze, StepError, Suspended
 from .fleet import Fleet, JobType
 from .hooks import Hooks, Scope
 
@@ -61,11 +61,13 @@ async def check_record(
         claim |= {"token": 1, "attempt": 1, "max_attempts": 2, **members}
         replay = _Replay(upstream)
         attempt = Attempt(claim, fleet.definitions[job["type"]], replay.request, threading.Event())
+        attempt.is_rehearsal = True
         return attempt, await run_attempt(attempt, [replay, *fleet.hooks], start), replay
 
     attempt, outcome, replay = await run()
     if flaw := _flaw(attempt, outcome, has_next=bool(replay.next_names)):
-        raise ReplayError(f"{job['id']} does not fit this code: {flaw}") from attempt.error
+        cause = None if isinstance(attempt.error, Suspended) else attempt.error
+        raise ReplayError(f"{job['id']} does not fit this code: {flaw}") from cause
     attempt, _, _ = await run(undo_reason="a test replays the job")
     if missed := attempt.record.in_order(attempt.record.outstanding - attempt.record.registered.keys()):
         advice = "keep that step with its undo, and put no new step before it"

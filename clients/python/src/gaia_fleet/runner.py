@@ -95,13 +95,16 @@ def _conclude(attempt: Attempt, job: Job | PlainJob, error: BaseException) -> Ou
         if ending.error is not None and not isinstance(cause, KeyboardInterrupt):
             error = cause = ending.error
     attempt.error = cause
+    if attempt.is_rehearsal:
+        return outcome
+    trace = None if isinstance(cause, Suspended) else error  # That would show only the inside of this package.
     kind, reason = outcome.members.get("kind"), outcome.members.get("message", "it has stopped in an at-most-once step")
     is_last = ending is None and (1 if steps and steps.has_progressed else job.attempt) >= attempt.claim["max_attempts"]
     if kind == "unsafe" or (steps and steps.started):
-        log.error("%s is indeterminate, and waits for an operator: %s", job.id, reason, exc_info=error)
+        log.error("%s is indeterminate, and waits for an operator: %s", job.id, reason, exc_info=trace)
     elif (kind == "permanent" and not isinstance(cause, Cancelled)) or (kind == "transient" and is_last):
         verdict = "is discarded" if attempt.claim.get("undo_reason") is None else "cannot wind down"
-        log.error("%s %s: %s", job.id, verdict, reason, exc_info=error)
+        log.error("%s %s: %s", job.id, verdict, reason, exc_info=trace)
     else:
         if ending and outcome is ending.outcome and ending.rank is Rank.RETRY:
             log.warning(

@@ -12,6 +12,7 @@ import inspect
 import itertools
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
@@ -158,10 +159,14 @@ class Steps:
         """Returns the step when it has ended."""
         with self.runtime.in_progress(), self.branches.running(scope, body.name) as inside:
             run = partial(self._run_body, job, inside, body)
-            if body.is_repeatable and not body.undo:
-                step = await run(lambda: False)
-            else:  # Nobody would know the effect of an interrupted body.
-                step = await self.runtime.shield(run, is_nested=scope.step is not None)
+            try:
+                with self.attempt.protection() if body.undo else nullcontext():
+                    if body.is_repeatable and not body.undo:
+                        step = await run(lambda: False)
+                    else:  # Nobody would know the effect of an interrupted body.
+                        step = await self.runtime.shield(run, is_nested=scope.step is not None)
+            finally:
+                await self._stop_after_grace(scope)
             if step is not None:  # No replay can reach the steps in its body any more. gaia.is_guarded has the same rule.
                 self.record.unreached -= self.record.within(body.name)
             elif self.record.within(body.name) & self.record.unreached:
@@ -177,7 +182,7 @@ class Steps:
                 step = await self.runtime.blocking(partial(self._start, body), keeps_result=True)
                 if step["state"] not in ("started", "running"):
                     return step
-                if is_unwanted() or self.attempt.stopped.done():
+                if is_unwanted() or self.attempt.stopped.done() or (self.attempt.deferred and not body.within):
                     await self.runtime.blocking(partial(self._forget, body))
                     self.attempt.check()
                     raise asyncio.CancelledError
@@ -217,6 +222,14 @@ class Steps:
         """Call it before a step begins. Not inside another step, whose effect would then be unknown."""
         if self._is_cancelled:
             self.attempt.stop("cancelled")
+
+    async def _stop_after_grace(self, scope: Scope) -> None:
+        """During a grace, only the bodies of steps go on. A branch waits here, so that its error disturbs none of them."""
+        if self.attempt.deferred and scope.step is None:
+            await self.runtime.until(self.attempt.stopped.done)
+            if self.runtime.is_async:
+                await asyncio.sleep(0)  # The cancellation of the task is on its way.
+            self.attempt.check()
 
     def _forget(self, body: Body) -> None:
         """The step has had no effect."""
@@ -410,6 +423,7 @@ class Steps:
             await self.park(scope, NO_THREAD)
         if scope.step is None:
             self._stop_if_cancelled()
+        await self._stop_after_grace(scope)
         self.check(scope)
         if scope.is_stopped:
             await self.park(scope, STOPPED)

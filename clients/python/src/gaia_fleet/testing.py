@@ -78,9 +78,9 @@ class Scenario(TypedDict, total=False):
     crash_after_each_step: bool
     """The handler starts again after each new step. That reveals effects outside of steps."""
     cancel_at: str
-    """The job is cancelled in this wait, or inside this step. Then nobody knows whether the step has had its effect."""
+    """The job is cancelled in this wait, or inside this step, which then outlasts any grace. So its effect is unknown."""
     cancel_after: str
-    """The job is cancelled as soon as this step or wait has ended."""
+    """The job is cancelled as soon as this step or wait has ended. A step that ends within its grace has the same outcome."""
     give_up: bool
     """An operator gives up the job if it is discarded, so that it undoes its steps."""
 
@@ -339,6 +339,7 @@ class _Job:
         claim |= {"idempotency_key": result.id, "step_keys": {}, "max_attempts": table.attempts_max}
         claim |= {"undo_reason": self.ends_as[2]} if self.ends_as else {}
         self.attempt = attempt = Attempt(claim, self.definition, self.request, threading.Event())
+        attempt.step_grace_seconds = 0  # The scenario says whether the step ends in time.
         outcome = await _run_attempt(attempt, [*self.job_type.fleet.hooks, _CancelInStep(self)], start)
         self.attempt, self.is_due = None, False
         result.progress = attempt.progress or result.progress
