@@ -260,3 +260,20 @@ def test_a_step_that_must_run_again_does_not_delay_the_error_of_another_branch(e
 
     result = testing.run(declare(handler), {})
     assert (result.output, result.steps["mail"]["state"], events()) == (1, "withdrawn", ["mail"])
+
+
+@pytest.mark.parametrize(("kind", "expected"), [("transient", "undo.unknown"), ("permanent", "call.failed")])
+def test_a_call_is_in_doubt_unless_its_child_was_refused(kind: Any, expected: str) -> None:
+    fleet, undone = Fleet(), list[int]()
+
+    @fleet.job("trip.hotel.v1", attempts=2)
+    async def hotel(params: dict[str, int], job: Job) -> int:
+        raise Failure("no answer", kind=kind)
+
+    @fleet.job("trip.book.v1", undo_on_failure=True)
+    async def book(params: dict[str, int], job: Job) -> int:
+        return await job.call("hotel", hotel, params, undo=undone.append)
+
+    assert end(testing.run(book, {}))[1] == expected
+    assert end(testing.run(book, {}, resolve={"hotel": 7}))[0] == "discarded"
+    assert undone == ([7] if kind == "transient" else [])

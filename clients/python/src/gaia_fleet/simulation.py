@@ -91,7 +91,8 @@ class Table:
                 or (row.state == "succeeded" and not row.is_repeatable)
             )
         is_unanswered = row.kind in ("signal", "call") and row.rows_when_awaited == len(self.rows)
-        return row.kind not in ("all", "first") and (row.state == "waiting" or is_unanswered or self.is_outstanding(row))
+        is_open = row.state == "waiting" or is_unanswered or (row.state == "failed" and row.is_in_doubt)
+        return row.kind not in ("all", "first") and (is_open or self.is_outstanding(row))
 
     def document(self, row: Row) -> Step:
         step: Step = {"state": row.state, "kind": row.kind, "number": row.number}

@@ -235,11 +235,17 @@ class _Job:
         self.ends_as: tuple[str, str, str] | None = None  # A state, a code and a message. The job waits for children and undos.
         self.is_due, self.is_undoing, self.has_replayed = True, False, False
         self.token = self.idle_claims = 0
+        self.was_refused = True  # It has never run, or its last attempt has failed with a permanent error.
         self.lock = threading.RLock()
 
     @property
     def is_finished(self) -> bool:
         return self.result.state in ("succeeded", "discarded", "cancelled")
+
+    @property
+    def leaves_doubt(self) -> bool:
+        """Whether it has failed without steps, and may have had its effect. A call with an undo is then in doubt."""
+        return self.result.state in ("discarded", "cancelled") and not self.table.rows and not self.was_refused
 
     async def run(self, parameters: object, start: threads.Start) -> Result[Any]:
         result = self.result
@@ -291,6 +297,8 @@ class _Job:
                 continue
             while row.child and await row.child.advance(start):
                 has_moved = True
+            if row.child and row.child.is_finished:
+                row.is_in_doubt = bool(row.undo) and row.child.leaves_doubt
             if row.child and row.child.is_finished and row.state == "waiting":
                 self.end_call(row, row.child.result.error or row.child.result.data)
             if row.state != "waiting" and (not row.child or row.child.is_finished):
@@ -362,6 +370,7 @@ class _Job:
         result, kind, is_replay = self.result, outcome.members.get("kind"), "undo_reason" in attempt.claim
         code, message = outcome.members.get("code", ""), outcome.members.get("message", "")
         step = self.table.rows.get(outcome.members.get("step", ""))
+        self.was_refused = kind == "permanent" and code != "cancelled"
         if outcome.verb == "complete":
             result.data = outcome.members["output"]
             self.begin_to_end("succeeded")
