@@ -73,6 +73,36 @@ struct AttemptReplayTests {
         #expect(outcome == "1" && script.log.value == ["read", "record new"])
     }
 
+    @Test("A step that the handler has abandoned gets a row before the next one, so that it is not new in a replay")
+    func abandoned() async throws {
+        func attempt(_ script: ScriptedSteps) async throws -> String {
+            try await script.run { context in
+                await withTaskGroup(of: Void.self) { group in
+                    let (begun, begin) = AsyncStream<Void>.makeStream()
+                    group.addTask {
+                        try? await context.step("quote") {
+                            begin.finish()
+                            try await Task.sleep(for: testTimeout)
+                        }
+                        begin.finish()
+                    }
+                    for await _ in begun {}
+                    group.cancelAll()
+                }
+                return try await context.step("charge", isRepeatable: false) { 1 }
+            }
+        }
+        let first = ScriptedSteps()
+        #expect(try await attempt(first) == "1")
+        #expect(first.log.value == ["start quote", "start charge", "record charge"])
+        #expect(first.request("start quote")?.options == StepOptions(isRepeatable: true))
+
+        let quote = RecordedStep(kind: .step, answer: .running, number: 0)
+        let replay = ScriptedSteps(rows: ["quote": quote, "charge": Self.done(1)])
+        #expect(try await attempt(replay) == "1")
+        #expect(replay.log.value == ["read"])
+    }
+
     @Test("A step without a row is not new if a step inside it is recorded, but a renamed step inside it is")
     func nested() async throws {
         for (name, expected) in [("charge", "1"), ("pay", "unsafe step.skipped")] {

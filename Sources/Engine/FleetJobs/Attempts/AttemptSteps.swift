@@ -17,6 +17,8 @@ package final class AttemptSteps: Sendable {
         var isJobRepeatable: Bool { undo != nil }
         /// The steps that must not be repeated and have begun without a result, each with the reason.
         var started: [ExactText: String] = [:]
+        /// The repeatable steps that the handler has left without a row, each with the options of its `start`.
+        var abandoned: [ExactText: StepOptions] = [:]
         var read: Task<Record, any Error>?
         var record: Record?
         /// The tasks of steps that only an interruption of the attempt can cancel.

@@ -84,6 +84,35 @@ extension AttemptSteps {
         }
     }
 
+    /// Like ``releasingName(of:isolation:_:)``. The handler can also go on without the step, for example after its own timeout. A
+    /// replay would take a step without a row for new, and stop the job. So the step gets a row before the next one begins.
+    func notingAbandonment(
+        of visit: Visit, isRepeatable: Bool, isolation: isolated (any Actor)? = #isolation,
+        _ work: () async throws -> StepAnswer
+    ) async throws -> StepAnswer {
+        update { $0.abandoned[visit.name] = nil }
+        do { return try await releasingName(of: visit, work) } catch {
+            guard Task.isCancelled || error is StepError, visit.isNew, isRepeatable, visit.undo == nil,
+                undoReason == nil, !isDryRun
+            else { throw error }
+            update { state in
+                // A row would let the step pass the check for a deploy, so it must have passed that check now.
+                guard state.isJobRepeatable, state.attempt.hasReachedGuardedSteps else { return }
+                state.abandoned[visit.name] = StepOptions(isRepeatable: true, within: visit.options.within)
+            }
+            throw error
+        }
+    }
+
+    private func writeAbandonedSteps() async throws {
+        while let (name, options) = update({ $0.attempt.isClosed ? nil : $0.abandoned.popFirst() }) {
+            do { _ = try await write(.start(use: read(\.attempt.progress)), step: name.text, options: options) } catch {
+                if !(error is StepError) { update { $0.abandoned[name] = options } }
+                throw error
+            }
+        }
+    }
+
     /// Returns when a step, a wait or a group without a recorded end may begin.
     func awaitTurn(of visit: Visit) async throws {
         if isWindingDown {
@@ -97,8 +126,10 @@ extension AttemptSteps {
             return visit.isNew && !state.attempt.hasReachedGuardedSteps
         }
         try Task.checkCancellation()
-        guard mustHold else { return }
-        try await pause(at: visit.name, for: .guardedSteps(outer: place.body.map { ExactText($0.outermost) }))
+        if mustHold {
+            try await pause(at: visit.name, for: .guardedSteps(outer: place.body.map { ExactText($0.outermost) }))
+        }
+        try await writeAbandonedSteps()
     }
 
     /// The JSON text of a step that has ended, or the error for the handler. Both are the same at first and in each replay.

@@ -56,7 +56,7 @@ extension AttemptSteps {
         let visit = try await visit(declaration, kind: .step)
         if isWindingDown, case .failed = visit.recordedEnd { await awaitUndosOfOtherTasks(beforeFailure: true) }
         if let end = visit.recordedEnd { return (visit.name, try Self.output(of: end, visit)) }
-        let answer = try await releasingName(of: visit) {
+        let answer = try await notingAbandonment(of: visit, isRepeatable: isRepeatable) {
             try await awaitTurn(of: visit)
             // The ledger would not record its result, so its body must not run.
             if visit.row?.answer == .withdrawn { return StepAnswer.withdrawn }
