@@ -488,3 +488,16 @@ def test_a_refused_step_discards_a_job_that_must_not_be_repeated() -> None:
         await job.step("charge", charge)
 
     assert testing.run(once, {}).state == "discarded"
+
+
+@pytest.mark.parametrize(("flaw", "state"), [("name", "discarded"), ("twice", "discarded"), ("result", "indeterminate")])
+def test_a_wrong_step_discards_a_job_that_must_not_be_repeated_unless_its_body_has_run(flaw: str, state: str) -> None:
+    async def charge() -> Any:
+        return object() if flaw == "result" else 1
+
+    @Fleet().job("shop.once.v1", repeatable=False)
+    async def once(params: dict[str, Any], job: Job) -> None:
+        await job.step("a/b" if flaw == "name" else "charge", charge)
+        await job.step("charge", charge)
+
+    assert testing.run(once, {}).state == state

@@ -102,6 +102,7 @@ class Attempt:
         self.claim, self.definition, self.draining, self._request = claim, definition, draining, request
         self.identity = {"id": claim["id"], "token": claim["token"]}
         self.stopped: futures.Future[Reason] = futures.Future()
+        self.unrecorded_steps: set[str] = set()  # Their bodies have begun, and the ledger does not have their ends.
         self.has_ended = False
         self.grace_seconds = 2.0  # How long a handler that must stop still waits for the record of a step.
         self.step_grace_seconds = STEP_GRACE_SECONDS
@@ -218,14 +219,20 @@ class Attempt:
         except (FleetError, StepError, Stopped) as error:  # The fleet checks the server again when it gets the outcome.
             log.info("cannot confirm the jobs that %s has enqueued: %s", self.claim["id"], error)
 
+    def _leaves_no_doubt(self, error: BaseException) -> bool:
+        """Whether this error can discard a job that must not be repeated. A retry of many jobs would then run it again."""
+        if isinstance(error, Failure | StepFailed):  # A step's failure is recorded only if its outcome is known.
+            return True
+        # A refused step has had no effect, unless its body has run: for example, its result was too large to record.
+        return isinstance(error, StepError) and error.code.startswith("step.") and not self.unrecorded_steps
+
     def outcome_of(self, error: BaseException) -> Outcome:
         """Decides as a Swift worker does. The server adds the rules for cancelled jobs and for at-most-once steps."""
         reason = self.stopped.result() if self.stopped.done() else None
         kind, code, message = describe(error)
         if isinstance(error, Snooze):
             return Outcome("snooze", {"for_ms": _pause_ms(error.duration)})
-        # A step's failure is recorded only if its outcome is known, so it leaves no doubt in a job that must not be repeated.
-        if kind == "unsafe" or not (self.definition.repeatable or isinstance(error, Failure | StepFailed)):
+        if kind == "unsafe" or not (self.definition.repeatable or self._leaves_no_doubt(error)):
             return failed("unsafe", code, message)
         if reason == "deadline":
             return failed("permanent", "deadline", "the job did not finish before its deadline")

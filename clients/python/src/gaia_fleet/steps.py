@@ -142,6 +142,7 @@ class Steps:
                 raise
             finally:
                 body.end_turn()
+            self.attempt.unrecorded_steps.discard(name)
         return self.record.result(name, step, kind)
 
     async def _admit_body(self, scope: Scope, body: Body, is_inserted: bool) -> None:
@@ -187,6 +188,7 @@ class Steps:
                     self.attempt.check()
                     raise asyncio.CancelledError
             began = time.monotonic()
+            self.attempt.unrecorded_steps.add(body.name)
             with inside:
                 hooks = partial(around, self._hooks, lambda hook: hook.step(job, body.name))
                 output, error = await result_of(partial(self.runtime.body, body.function, hooks, body.end_turn))
