@@ -19,6 +19,7 @@ language sql immutable as $$ select names is null or name = any (names) $$;
 -- The times that a test can move. `named_by` is the column that `names` refers to.
 create or replace view fixture.timer (name, relation, time_column, named_by) as values
     ('job created',           'gaia.job',              'created_at',      'key'),
+    ('job ending',            'gaia.job',              'ending_since',    'key'),
     ('job delay',             'gaia.job',              'not_before',      'key'),
     ('job expiry',            'gaia.job',              'expires_at',      'key'),
     ('job deadline',          'gaia.job',              'deadline_at',     'key'),

@@ -55,6 +55,23 @@ tests:
               summary: "A job of shop cannot undo its steps"
               description: "gaia status names it. Try the undo again, or undo the step by hand."
               runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaundostuck"
+  # GaiaJobSlowToEnd
+  - <<: *usual
+    input_series:
+      - series: 'gaia_subsystem_slow_ending_jobs{subsystem="shop",instance="d1"}'
+        values: '0x4 1x40'
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: GaiaJobSlowToEnd
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: GaiaJobSlowToEnd
+        exp_alerts:
+          - exp_labels: {severity: warning, subsystem: shop}
+            exp_annotations:
+              summary: "A job of shop has waited for its undos or children for over 15 minutes"
+              description: "gaia status names the oldest such job, and gaia job explain says what it waits for."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiajobslowtoend"
   # GaiaDeployStoppedJobs
   - <<: *usual
     input_series:

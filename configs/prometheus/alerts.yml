@@ -73,6 +73,14 @@ groups:
           summary: "A job of {{ $labels.subsystem }} cannot undo its steps"
           description: "gaia status names it. Try the undo again, or undo the step by hand."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiaundostuck'
+      - alert: GaiaJobSlowToEnd
+        expr: 'max by (subsystem) (last_over_time(gaia_subsystem_slow_ending_jobs[2m])) > 0'
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "A job of {{ $labels.subsystem }} has waited for its undos or children for over 15 minutes"
+          description: "gaia status names the oldest such job, and gaia job explain says what it waits for."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiajobslowtoend'
       - alert: GaiaDeployStoppedJobs
         expr: 'max by (subsystem) (last_over_time(gaia_subsystem_deploy_stopped_jobs[2m])) > 0'
         for: 30s

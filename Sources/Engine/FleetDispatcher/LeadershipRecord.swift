@@ -99,6 +99,7 @@ package final class LeadershipRecord: Sendable {
             ("indeterminate_jobs", "Jobs that are indeterminate.", { Double($0.indeterminateJobs) }),
             ("undo_stuck_jobs", "Indeterminate jobs that cannot undo a step.", { Double($0.undoStuckJobs) }),
             ("deploy_stopped_jobs", "Indeterminate jobs whose handler skips a step.", { Double($0.deployStoppedJobs) }),
+            ("slow_ending_jobs", "Jobs that have been ending for over 15 minutes.", { Double($0.slowEndingJobs) }),
             ("discarded_ratio", "Share of the last hour's jobs that are still discarded.", { $0.discardedRatio }),
             ("retried_ratio", "Share of the attempts in ten minutes that led to a retry.", { $0.retriedRatio }),
             ("lost_workers", "Workers that have died in the last 15 minutes.", { Double($0.lostWorkers) }),

@@ -55,6 +55,7 @@ extension Rules {
         report(undoStuck: stuck, count: max(stuck.count, overview.undoStuckJobs))
         report(stoppedByDeploy: stopped, count: max(stopped.count, overview.deployStoppedJobs))
         report(indeterminate: interrupted, count: max(interrupted.count, others))
+        if let slow = overview.slowEndings { report(slowEndings: slow) }
         for backlog in ledger.backlogs {
             let name = backlog.subsystem.name
             let heads = all.filter { $0.blocksGroup && $0.identity.subsystem == name }
@@ -81,6 +82,19 @@ extension Rules {
             command: "see \(shell: "gaia job explain \(first.identity)")",
             link: count == 1 ? first.link : .init("Show the jobs", "/jobs", ["state": "indeterminate"]),
             decisions: jobs.map(\.decision))
+    }
+
+    /// There are many causes, such as a pause, a group or a child that does not stop. `gaia job explain` tells them apart.
+    private func report(slowEndings slow: SlowEndings) {
+        let activity = slow.isUndoing ? "winding down" : "waiting for its children"
+        let oldest = "has been \(activity) for \(Format.span(slow.seconds))."
+        add(
+            .warning,
+            slow.jobs == 1
+                ? "\(slow.oldest) \(oldest)"
+                : "\(Format.capped(slow.jobs)) jobs are slow to end. The oldest, \(slow.oldest), \(oldest)",
+            "find out what it waits for", command: "see \(shell: "gaia job explain \(slow.oldest)")",
+            link: .job(slow.oldest.description))
     }
 
     private func report(stoppedByDeploy jobs: [UndecidedJob], count: Int) {

@@ -1,3 +1,5 @@
+import FleetModel
+import FleetStore
 import Testing
 
 @Suite("How a job with steps ends", .timeLimit(.minutes(30)))
@@ -38,6 +40,26 @@ struct WindingDownTests {
                 "select errors -> -1 ->> 'message' from gaia.job where key = 'waits'", "the customer left")
             try await f.answer("select count(*) from gaia.scheduled_job where reason = 'answer'", "3")
             try await f.answer("select count(*) from gaia.cancellation where not ended_job", "0")
+        }
+    }
+
+    @Test("A job that has been winding down for 15 minutes is reported until it ends")
+    func slowEnding() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.begin("k")
+            try await f.charge("k", "charge")
+            try await f.answer("gaia.cancel('test', 'k')", "requested")
+            try await f.end("k", "cancelled")
+            try await f.state("k", "due to cancelled")
+            #expect(try await f.ledger.store.overview().slowEndings == nil)
+            try await f.answer("select count(*) from fixture.age('job ending', '16 minutes')", "1")
+            try await f.start("k")
+            let slow = try #require(try await f.ledger.store.overview().slowEndings)
+            #expect(slow.oldest.description == "test/k" && slow.jobs == 1 && slow.isUndoing && slow.seconds >= 960)
+            try await f.write("k", "record", "undo:charge", "succeeded", "null")
+            try await f.end("k", "cancelled")
+            try await f.state("k", "cancelled cancelled")
+            try await f.answer("select count(ending_since) from gaia.job", "0")
         }
     }
 

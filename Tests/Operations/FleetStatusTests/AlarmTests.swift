@@ -265,6 +265,18 @@ struct AlarmTests {
         #expect(choices("api/renamed") == ["retry", "resolve charge skipped", "resolve discarded"])
     }
 
+    @Test("Jobs that are slow to end have one alarm, which names the oldest")
+    func slowEndings() {
+        func texts(jobs: Int, isUndoing: Bool) -> [String] {
+            let slow = SlowEndings(subsystem: "api", key: "k", seconds: 1_200, isUndoing: isUndoing, jobs: jobs)
+            return alarms(snapshot(ledger([worker()]) { $0.slowEndings = slow })).map(\.text)
+        }
+        let span = Format.span(1_200)
+        #expect(texts(jobs: 1, isUndoing: true) == ["api/k has been winding down for \(span)."])
+        let several = "3 jobs are slow to end. The oldest, api/k, has been waiting for its children for \(span)."
+        #expect(texts(jobs: 3, isUndoing: false) == [several])
+    }
+
     @Test("Alarms about several queues or hosts are one, which names no host of a hidden type")
     func merging() {
         let notices = ["a.example", "b.example"].map { SubsystemNotice.plain("the breaker for \($0) is open") }

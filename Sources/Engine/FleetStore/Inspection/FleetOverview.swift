@@ -29,6 +29,7 @@ package struct FleetOverview: Sendable, Equatable {
     package var deployStoppedJobs = 0
     /// Some jobs of each kind, the oldest first.
     package var undecided: [UndecidedJob] = []
+    package var slowEndings: SlowEndings?
     /// Live workers, including remote workers.
     package var workers = 0
     /// Schedules that raise an alarm.
@@ -57,6 +58,22 @@ package struct FleetOverview: Sendable, Equatable {
     package static let empty = FleetOverview()
 }
 
+/// The jobs that have been winding down or waiting for their children for more than 15 minutes.
+package struct SlowEndings: Sendable, Equatable {
+    let subsystem, key: String
+    package var oldest: JobIdentity { JobIdentity(subsystem: subsystem, key: key) }
+    /// For how long the oldest has been ending, and whether it winds down.
+    package let seconds: Double
+    package let isUndoing: Bool
+    /// It stops at ``FleetOverview/countMax``.
+    package let jobs: Int
+
+    package init(subsystem: String, key: String, seconds: Double, isUndoing: Bool, jobs: Int) {
+        (self.subsystem, self.key, self.seconds) = (subsystem, key, seconds)
+        (self.isUndoing, self.jobs) = (isUndoing, jobs)
+    }
+}
+
 extension FleetStore {
     /// Takes the same time however many jobs there are.
     package func overview() async throws -> FleetOverview {
@@ -65,6 +82,7 @@ extension FleetStore {
             overview.leader = .init(name: record.name, term: record.term)
         }
         overview.undecided = try await undecidedJobs()
+        overview.slowEndings = try await pool.execute(SQL.slowEndings(countMax: FleetOverview.countMax))
         overview.timelineChange = try await pool.execute(SQL.timelineChange())
         overview.tableLock = try await tableLock()
         overview.oldestJobWriter = try await pool.execute(SQL.oldestJobWriter())

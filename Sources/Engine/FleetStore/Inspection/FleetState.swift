@@ -31,6 +31,8 @@ package struct SubsystemTrouble: Sendable {
     package let indeterminateJobs: Int
     /// Of those: the jobs that cannot undo a step, and the jobs that a deploy has stopped.
     package let undoStuckJobs, deployStoppedJobs: Int
+    /// See ``SlowEndings``.
+    package let slowEndingJobs: Int
     package let discardedRatio, retriedRatio: Double
     package let lostWorkers, stuckHandlers: Int
 }

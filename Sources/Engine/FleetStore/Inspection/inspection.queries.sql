@@ -292,8 +292,13 @@ with discards as materialized (
 ), recent_workers as materialized (
     select subsystems, not_stopping, state = 'gone' as is_lost from gaia.worker
     where state <> 'gone' or gone_reason = 'lost' and gone_at > now() - interval '15 minutes'
+), slow_endings as materialized (
+    -- The same jobs as in slowEndings.
+    select subsystem from gaia.job where ending_since < now() - interval '15 minutes' and finished_at is null
+    order by ending_since limit @count_max
 )
 select name as subsystem, undecided.indeterminate_jobs, undecided.undo_stuck_jobs, undecided.deploy_stopped_jobs,
+    (select count(*) from slow_endings slow where slow.subsystem = known.name) as slow_ending_jobs,
     coalesce(discards.jobs / nullif(discards.jobs + outcomes.succeeded, 0), 0)::float8 as discarded_ratio,
     coalesce(outcomes.retried / nullif(outcomes.attempts, 0), 0)::float8 as retried_ratio,
     (select count(*) from recent_workers where is_lost and name = any (subsystems)) as lost_workers,
@@ -378,6 +383,17 @@ from (
     from unnest('{interrupted, undo, deploy}'::text[]) wanted,
         lateral (select from gaia.indeterminate_job where cause = wanted limit @count_max) sample
 ) undecided;
+
+-- name: slowEndings :optional
+-- returns: SlowEndings
+-- The jobs that have been winding down or waiting for their children for more than 15 minutes: the oldest, and how many there are.
+-- An indeterminate job has its own alarm.
+select subsystem, key, extract(epoch from now() - ending_since)::float8 as seconds, is_undoing, count(*) over () as jobs
+from (
+    select subsystem, key, ending_since, is_undoing from gaia.job
+    where ending_since < now() - interval '15 minutes' and finished_at is null order by ending_since limit @count_max
+) sample
+order by ending_since, subsystem, key limit 1;
 
 -- name: timelineChange :optional
 -- returns: TimelineChange

@@ -142,6 +142,8 @@ create table gaia.job (
     ends_as gaia.job_state,
     ending_error jsonb,
     ending_drops boolean not null default false,
+    -- When the end was decided, or when an operator last let the job go on ending. Only the alarm for slow endings reads it.
+    ending_since timestamptz,
     -- is_undoing: the job winds down, so its undos must run before it ends. is_replayed: the handler's replay that runs them has ended.
     is_undoing boolean not null default false,
     is_replayed boolean not null default false,
@@ -191,6 +193,7 @@ create index job_run_recent on gaia.job (created_at, run) where run <> '';
 create index job_parent on gaia.job ((parent_subsystem || '/' || parent_key)) where parent_key is not null;
 create index job_called_in_run on gaia.job (run) where is_child and run is not null;
 create index job_expiring on gaia.job (expires_at) where expires_at is not null;
+create index job_ending on gaia.job (ending_since) where ending_since is not null;
 create index job_people on gaia.job using gin (people) where people is not null;
 
 -- A job that is about to be stored: see inserting.functions.sql. Each field becomes the column of gaia.job that has the same name.

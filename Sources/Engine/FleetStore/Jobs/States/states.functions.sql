@@ -117,7 +117,7 @@ begin
         expires_at = null, is_dropped = drops,
         -- An indeterminate job goes on ending after the operator's decision.
         ends_as = case new_state when 'indeterminate' then ends_as end, is_undoing = is_undoing and new_state = 'indeterminate',
-        ending_error = case new_state when 'indeterminate' then ending_error end,
+        ending_error = case new_state when 'indeterminate' then ending_error end, ending_since = null,
         -- If a job is cancelled during its delay, due_at keeps the end of that delay. So after a retry, the job waits for the rest of it.
         due_at = coalesce(case when new_state = 'cancelled' and claimed_at is null then nullif(not_before, 'infinity') end, due_at),
         errors = case when error is null then errors else gaia.with_error(errors, jsonb_build_object('attempt', attempt)
@@ -158,7 +158,7 @@ begin
         message_seen_at = null, outlived = false, token = token + (not is_completion)::integer,
         deferred_token = case when is_completion then token else deferred_token end,
         ends_as = locked.ends_as, ending_error = locked.ending_error, ending_drops = locked.ending_drops, errors = locked.errors,
-        output = case locked.ends_as when 'succeeded' then the_output end,
+        output = case locked.ends_as when 'succeeded' then the_output end, ending_since = coalesce(ending_since, now()),
         is_undoing = is_undoing or needs.winds_down, is_replayed = locked.is_replayed
     where subsystem = locked.subsystem and key = locked.key;
     insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (locked.subsystem, locked.key, 'infinity', 'retry')
@@ -232,6 +232,7 @@ begin
             retried_at = case when ends_as is null then now() else retried_at end,
             due_at = null, aged_from = null, deadline_at = null, expires_at = null, outlived = false, is_dropped = false,
             waits_for = case when ends_as is not null then 'step' end, is_replayed = false,
+            ending_since = case when ends_as is not null then now() end,
             payload = coalesce(new_payload, payload),
             payload_hash = case when payload_hash is not null or new_payload is not null
                 then gaia.text_hash(coalesce(new_payload, payload)) end,
@@ -267,6 +268,7 @@ begin
     job.is_dropped := false;
     job.ends_as := null;
     job.ending_error := null;
+    job.ending_since := null;
     job.is_undoing := false;
     job.finished_at := coalesce(job.finished_at, now());
     job.errors := jsonb_build_array(
