@@ -39,9 +39,9 @@ order by subsystem || '/' || key limit @at_most;
 -- name: bulkCancelUnknownLetters :one
 -- null: @types[], @runs[], @subjects[], @sent_ats[]
 select gaia.cancel_unknown_letters(array(
-    select row(subsystem, key, sent_at, null, type, run, subject, null)::gaia.dead_letter
+    select jsonb_populate_record(null::gaia.dead_letter, to_jsonb(given))
     from unnest(@subsystems::text[], @keys::text[], @types::text[], @runs::text[], @subjects::text[], @sent_ats::timestamptz[])
-        as given (subsystem, key, type, run, subject, sent_at)));
+        as given (subsystem, key, type, run, subject, at)));
 
 -- name: bulkUnread :many
 -- returns: UnreadQueue
