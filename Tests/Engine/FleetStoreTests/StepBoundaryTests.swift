@@ -1,0 +1,58 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
+import PostgresClient
+import Testing
+
+@Suite("Where the rules for steps, children and dependencies end", .timeLimit(.minutes(30)))
+struct StepBoundaryTests {
+    @Test("A child that moves to another run does not take along a job that it shares with a third run")
+    func childOfThirdRun() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("a", run: "one")
+            try await f.send("b", run: "two")
+            try await f.send("x", run: "three")
+            try await f.start("x")
+            try await f.call("x", "waiting", key: "g", n: 3)
+            try await f.wait("a", for: "c")
+            try await f.wait("b", for: "c")
+            try await f.start("c")
+            try await f.call("c", "waiting", key: "g", n: 3)
+            try await f.sql("select gaia.cancel_run('one')")
+            try await f.expect(
+                "select key || ' ' || run from gaia.job where is_child order by key", is: ["c two", "g three"])
+        }
+    }
+
+    @Test("A job whose deadline has interrupted a step winds down when an operator has resolved that step")
+    func resolvedAfterDeadline() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.script(#"select gaia.enqueue('test.do.v1', '{"n":1}', 'k', deadline => '1 hour')"#)
+            try await f.start("k")
+            try await f.charge("k", "charge")
+            try await f.write("k", "start", "ship", "started", "1")
+            try await f.script("select fixture.expire('job deadline')")
+            try await f.throwError("k", "indeterminate", "step.indeterminate", "ship")
+            try await f.answer("gaia.resolve('test', 'k', 'skipped', step => 'ship')", "resolved")
+            try await f.state("k", "due to discarded")
+            try await f.undo("k", "charge")
+            try await f.state("k", "discarded deadline")
+        }
+    }
+
+    @Test("A retry first locks the cancelled jobs that depend on its job, and no others")
+    func locksOfRetry() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("up")
+            try await f.send("next", after: ["up"])
+            try await f.send("last", after: ["next"])
+            try await f.send("tidy", after: ["?up"])
+            try await f.sql("select gaia.cancel('test', 'up')")
+            try await f.ledger.pool.withConnection { other in
+                try await other.script("begin; select gaia.lock_for_retry('{test}', '{up}')")
+                try await f.expect("select key from gaia.job for no key update skip locked", is: ["tidy"])
+                try await other.script("commit")
+            }
+        }
+    }
+}
