@@ -130,12 +130,14 @@ def marking(names: set[str], folder: Path) -> str:
 def witnesses(function: Function, functions: list[Function]) -> set[str] | None:
     """The functions whose mark means that this one may have run. None if it can run without any.
 
-    A function in the language SQL cannot leave a mark, so its callers stand for it.
+    A function in the language SQL cannot leave a mark, so its callers stand for it. Nor can a query that calls it.
     """
+    queries = "".join(path.read_text() for path in STORE.parents[1].rglob("*.queries.sql"))
     found, open_functions = {function}, [function]
     while open_functions:
         if not (one := open_functions.pop()).can_mark:
-            if not (callers := {caller for caller in functions if caller.calls(one)}):
+            callers = {caller for caller in functions if caller.calls(one)}
+            if not callers or f"gaia.{one.name}(" in queries:
                 return None
             open_functions += callers - found
             found |= callers
