@@ -55,4 +55,30 @@ struct StepBoundaryTests {
             }
         }
     }
+
+    @Test("An undo's child leaves a run that was cancelled with its clean-up only after an operator's retry")
+    func undoLeavesRun() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            let refund = #"{"type":"test.do.v1","key":"refund","payload":{"n":2}}"#
+            try await f.send("k", run: "one")
+            try await f.start("k")
+            try await f.charge("k", "charge")
+            try await f.end("k", "cancelled")
+            try await f.start("k")
+            try await f.write("k", "call", "undo:charge", "waiting", refund)
+            try await f.end("k", "waiting")
+            try await f.sql("select gaia.cancel_run('one', includes_cleanup => true)")
+            try await f.start("k")
+            try await f.throwError("k", "retrying", "busy")
+            try await f.start("k")
+            try await f.write("k", "call", "undo:charge", "failed", refund)
+            try await f.end("k", "cancelled")
+            try await f.state("k", "indeterminate to cancelled undo.failed")
+            try await f.answer("gaia.retry('test', 'k')", "retried")
+            try await f.start("k")
+            try await f.write("k", "call", "undo:charge", "waiting", refund)
+            try await f.state("refund", "due")
+            try await f.answer("select run from gaia.job where key = 'refund'", "null")
+        }
+    }
 }
