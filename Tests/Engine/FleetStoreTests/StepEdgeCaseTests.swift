@@ -1,0 +1,30 @@
+import Testing
+
+@Suite("Rules of steps, calls and retries that only rare situations show", .timeLimit(.minutes(30)))
+struct StepEdgeCaseTests {
+    @Test("The leader's sweep of a cancelled run counts the jobs that it has cancelled")
+    func sweepCounts() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.script("select gaia.cancel_run('r')")
+            try await f.script("select gaia.enqueue('test.do.v1', '{}', 'late', '1 day', run => 'r')")
+            try await f.state("late", "scheduled")
+            try await f.answer(
+                "select cancelled from gaia.run_cancellation request, gaia.sweep_run(request, false)", "1")
+            try await f.state("late", "cancelled cancelled")
+        }
+    }
+
+    @Test("A cancel does not revive a job that an operator has ended without its undos")
+    func cancelAfterDecision() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.begin("k")
+            try await f.charge("k", "charge")
+            try await f.end("k", "cancelled")
+            try await f.run("k", "cancelled")
+            try await f.state("k", "indeterminate to cancelled undo.missed")
+            try await f.answer("gaia.resolve('test', 'k', 'discarded')", "resolved")
+            try await f.answer("gaia.cancel('test', 'k')", "finished")
+            try await f.state("k", "discarded resolved")
+        }
+    }
+}
