@@ -1,3 +1,4 @@
+import PostgresClient
 import Testing
 
 @Suite("Rules of steps, calls and retries that only rare situations show", .timeLimit(.minutes(30)))
@@ -25,6 +26,19 @@ struct StepEdgeCaseTests {
             try await f.answer("gaia.resolve('test', 'k', 'discarded')", "resolved")
             try await f.answer("gaia.cancel('test', 'k')", "finished")
             try await f.state("k", "discarded resolved")
+        }
+    }
+
+    @Test("A job in JSON is enqueued only if the ledger knows all its members")
+    func jobAsJSON() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.answer(#"gaia.enqueue_json('{"type":"test.do.v1","key":"k","payload":{}}')"#, "scheduled")
+            try await f.state("k", "due")
+            let error = await #expect(throws: PostgresError.self) {
+                try await f.script(
+                    #"select gaia.enqueue_json('{"type":"test.do.v1","key":"x","payload":{},"delay":5}')"#)
+            }
+            #expect(error?.message.contains("the member delay") == true)
         }
     }
 }
