@@ -81,4 +81,26 @@ struct StepBoundaryTests {
             try await f.answer("select run from gaia.job where key = 'refund'", "null")
         }
     }
+
+    @Test("A failed child that two jobs have called is undone when the last of them is given up")
+    func lastCallerGivesUp() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            for key in ["a", "b"] {
+                try await f.send(key)
+                try await f.wait(key, for: "c")
+            }
+            try await f.start("c")
+            try await f.charge("c", "charge")
+            try await f.end("c", "discarded")
+            try await f.run("a", "discarded")
+            try await f.run("b", "discarded")
+            try await f.sql("select gaia.drop_jobs('{test}', '{a}')")
+            try await f.answer("select is_dropped from gaia.job where key = 'a'", "true")
+            try await f.state("c", "discarded broken")
+            try await f.sql("select gaia.drop_jobs('{test}', '{b}')")
+            try await f.state("c", "due to cancelled")
+            try await f.undo("c", "charge")
+            try await f.expect("a discarded 1, b discarded 1, c cancelled 2")
+        }
+    }
 }
