@@ -103,4 +103,18 @@ struct StepBoundaryTests {
             try await f.expect("a discarded 1, b discarded 1, c cancelled 2")
         }
     }
+
+    @Test("A claim that is taken back late does not take the job from a later attempt")
+    func lateUnclaim() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.begin("k")
+            try await f.throwError("k", "retrying", "busy")
+            try await f.start("k")
+            try await f.answer(
+                "select count(*) from gaia.job, gaia.unclaim_jobs('{test}', '{k}', array[token - 1])", "0")
+            try await f.state("k", "running")
+            try await f.answer("select count(*) from gaia.job, gaia.unclaim_jobs('{test}', '{k}', array[token])", "1")
+            try await f.state("k", "due")
+        }
+    }
 }
