@@ -41,4 +41,23 @@ struct StepEdgeCaseTests {
             #expect(error?.message.contains("the member delay") == true)
         }
     }
+
+    @Test("The cancel of a large run hands over a shared child at once, before the sweep reaches it")
+    func sharedChildOfLargeRun() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("a", run: "r")
+            try await f.send("b", run: "s")
+            // These older jobs fill the first page of the sweep.
+            try await f.script(
+                "select gaia.enqueue('test.do.v1', '{}', 'k' || n, '1 day', run => 'r') from generate_series(1, 1000) n"
+            )
+            try await f.wait("a", for: "shared")
+            try await f.wait("b", for: "shared")
+            try await f.answer("select run from gaia.job where key = 'shared'", "r")
+            try await f.answer("select is_complete from gaia.cancel_run('r')", "false")
+            try await f.answer("select run from gaia.job where key = 'shared'", "s")
+            try await f.run("shared", "succeeded")
+            try await f.state("b", "due")
+        }
+    }
 }
