@@ -117,4 +117,17 @@ struct StepBoundaryTests {
             try await f.state("k", "due")
         }
     }
+
+    @Test("The cancel of a run counts only its own jobs")
+    func countsOfCancel() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            for run in ["one", "two"] {
+                try await f.send("work-\(run)", run: run)
+                try await f.send("tidy-\(run)", run: run, after: ["?work-\(run)"])
+            }
+            try await f.answer(
+                "select concat_ws(' ', cancelled, requested, spared) from gaia.cancel_run('one')", "1 0 1")
+            try await f.expect("tidy-one ready 1, tidy-two held 1, work-one cancelled 1, work-two ready 1")
+        }
+    }
 }
