@@ -60,4 +60,22 @@ struct StepEdgeCaseTests {
             try await f.state("b", "due")
         }
     }
+
+    @Test("A call that has succeeded and names its child's key can be repeated only after its undo")
+    func repeatOfKeyedCall() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.begin("k")
+            try await f.callChild("k", "hotel", #"{"undo":"on-cancel"}"#)
+            try await f.end("k", "waiting")
+            try await f.run("hotel", "succeeded")
+            try await f.run("k", "discarded")
+            let error = await #expect(throws: PostgresError.self) {
+                try await f.script("select gaia.retry('test', 'k', repeat => '{hotel}')")
+            }
+            #expect(error?.message.contains("calls test/hotel by its key") == true)
+            try await f.answer("gaia.cancel('test', 'k')", "requested")
+            try await f.undo("k", "hotel")
+            try await f.answer("gaia.retry('test', 'k', repeat => '{hotel}')", "retried")
+        }
+    }
 }
