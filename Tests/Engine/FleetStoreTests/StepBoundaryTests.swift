@@ -130,4 +130,22 @@ struct StepBoundaryTests {
             try await f.expect("tidy-one ready 1, tidy-two held 1, work-one cancelled 1, work-two ready 1")
         }
     }
+
+    @Test("A job asks all its children to stop at once, and does not wait for one before it asks the next")
+    func stopsAllChildren() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.begin("p")
+            for key in ["c", "d"] {
+                try await f.callChild("p", key)
+                try await f.start(key)
+            }
+            try await f.end("p", "waiting")
+            try await f.sql("select gaia.cancel('test', 'p')")
+            try await f.expect("select key from gaia.cancellation where key <> 'p' order by key", is: ["c", "d"])
+            try await f.end("d", "cancelled")
+            try await f.expect("c running 2, d cancelled 2, p waiting 1")
+            try await f.end("c", "cancelled")
+            try await f.state("p", "cancelled cancelled")
+        }
+    }
 }
