@@ -148,4 +148,19 @@ struct StepBoundaryTests {
             try await f.state("p", "cancelled cancelled")
         }
     }
+
+    @Test("A further cancel of a job that winds down is noted only if it is a decision about that job")
+    func furtherCancel() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("k", run: "one")
+            try await f.start("k")
+            try await f.charge("k", "charge")
+            try await f.end("k", "cancelled")
+            try await f.answer("gaia.cancel('test', 'k', 'with its run', is_decision => false)", "requested")
+            try await f.expect("select reason from gaia.cancellation", is: [])
+            try await f.answer("gaia.cancel('test', 'k', 'by hand')", "requested")
+            try await f.expect("select reason from gaia.cancellation where is_decision", is: ["by hand"])
+            try await f.state("k", "due to cancelled")
+        }
+    }
 }
