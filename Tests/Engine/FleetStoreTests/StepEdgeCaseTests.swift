@@ -78,4 +78,44 @@ struct StepEdgeCaseTests {
             try await f.answer("gaia.retry('test', 'k', repeat => '{hotel}')", "retried")
         }
     }
+
+    @Test("A refusal gives a corrected job a new key only if the job has not run since")
+    func outdatedRefusal() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            for key in ["idle", "ran"] {
+                try await f.begin(key)
+                try await f.end(key, "discarded")
+                try await f.answer("gaia.retry('test', '\(key)')", "retried")
+            }
+            try await f.start("ran")
+            try await f.write("ran", "sleep", "nap", "waiting")
+            try await f.end("ran", "waiting")
+            for key in ["idle", "ran"] {
+                try await f.answer("gaia.cancel('test', '\(key)')", "cancelled")
+                try await f.correct(key, n: 2)
+            }
+            try await f.revised("idle", "job")
+            try await f.revised("ran", "")
+        }
+    }
+
+    @Test("When a shared child moves to another run, its jobs that have succeeded stay where they are")
+    func succeededMemberStays() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("a", run: "r")
+            try await f.send("b", run: "s")
+            try await f.wait("a", for: "shared")
+            try await f.wait("b", for: "shared")
+            try await f.start("shared")
+            try await f.enqueue("shared", "done")
+            try await f.enqueue("shared", "open")
+            try await f.write("shared", "sleep", "nap", "waiting")
+            try await f.end("shared", "waiting")
+            try await f.run("done", "succeeded")
+            try await f.sql("select gaia.cancel_run('r')")
+            try await f.answer("select string_agg(key, ' ' order by key) from gaia.job where run = 'r'", "a done")
+            try await f.answer(
+                "select string_agg(key, ' ' order by key) from gaia.job where run = 's'", "b open shared")
+        }
+    }
 }
