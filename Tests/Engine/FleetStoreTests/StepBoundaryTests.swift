@@ -163,4 +163,33 @@ struct StepBoundaryTests {
             try await f.state("k", "due to cancelled")
         }
     }
+
+    @Test("The retry of a run holds back at once each job that has not started and must come after a retried job")
+    func heldByRetry() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("good", run: "one")
+            try await f.send("bad", run: "one")
+            try await f.send("next", run: "one", after: ["good"])
+            try await f.send("report", run: "one", after: ["good", "?bad"])
+            try await f.send("tidy", run: "one", after: ["?bad"])
+            try await f.run("good", "succeeded")
+            try await f.run("bad", "discarded")
+            try await f.expect("bad discarded 1, good succeeded 1, next ready 1, report ready 1, tidy ready 1")
+            try await f.script("select gaia.retry_run('one')")
+            try await f.expect("bad ready 1, good succeeded 1, next ready 1, report held 1, tidy held 1")
+        }
+    }
+
+    @Test("After the retry of its run, a job that stays cancelled because of an upstream job is not shown as queued")
+    func staysCancelled() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("up", run: "one")
+            try await f.send("next", run: "one", after: ["up"])
+            try await f.send("other", run: "one")
+            try await f.sql("select gaia.cancel('test', 'up'); select gaia.cancel_run('one')")
+            try await f.script("select gaia.retry_run('one')")
+            try await f.expect("next cancelled 1, other ready 1, up cancelled 1")
+            try await f.answer("select gaia.state_in_run(job) from gaia.job where key = 'next'", "cancelled")
+        }
+    }
 }

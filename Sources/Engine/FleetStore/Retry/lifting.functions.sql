@@ -38,12 +38,12 @@ begin
     if missed.keys is not null then
         perform gaia.lock_for_retry(missed.subsystems, missed.keys);
         retried := gaia.run_again(missed.subsystems, missed.keys, false, '{}', 'run again with its run');
-        -- A clean-up job that has not started may depend on these jobs, and must wait for them.
+        -- A job that has not started may have an `always` dependency on these jobs, and must wait for them.
         perform gaia.wait_again(array_agg(subsystem), array_agg(key)) from (
             select subsystem, key from gaia.job
-            where retried > 0 and run = request.run and is_cleanup and finished_at is null and not gaia.has_begun(job)
-              and waits_for is distinct from 'jobs'
-            order by subsystem, key for no key update) cleanup;
+            where retried > 0 and run = request.run and finished_at is null and not gaia.has_begun(job)
+              and waits_for is distinct from 'jobs' and exists (select from gaia.dependencies_of(job.subsystem, job.key) where always)
+            order by subsystem, key for no key update) released;
     end if;
     if missed.stopping = 0 and request.lift_seen_at < now() - interval '10 minutes' then
         delete from gaia.run_cancellation where hash = request.hash;

@@ -441,7 +441,8 @@ begin
     perform gaia.lock_for_retry(array_agg(subsystem), array_agg(key)) from gaia.job
     where run = the_run
       and (state in ('discarded', 'cancelled') or subsystem || '/' || key = any (repeat)
-           or finished_at is null and not gaia.has_begun(job) and (is_cleanup or repeat <> '{}'));
+           or finished_at is null and not gaia.has_begun(job)
+             and (repeat <> '{}' or exists (select from gaia.dependencies_of(job.subsystem, job.key) where always)));
     stopped := gaia.stopped_in_run(the_run, repeat);
     perform gaia.hold_schedules(array[the_run]);
     busy_job := coalesce(gaia.busy_job(the_run), gaia.overlapping_job(the_run));
@@ -459,8 +460,10 @@ begin
         select (select ctid from gaia.cancellation where subsystem = job.subsystem and key = job.key and not is_decision)
         from gaia.job where was_cancelled and run = the_run and ends_as is null));
     retried := gaia.run_again(stopped.subsystems, stopped.keys, false, repeat, 'run again with its run');
-    -- Jobs that have not started may depend on the jobs that now run again, and must wait for them.
+    -- Jobs that have not started may depend on the jobs that now run again, and must wait for them. Without `repeat`, only an
+    -- `always` dependency can have been met by such a job. The leader would notice that too, but a worker could be faster.
     perform gaia.wait_again(array_agg(subsystem), array_agg(key)) from gaia.job
     where retried > 0 and run = the_run and finished_at is null and not gaia.has_begun(job)
-      and (repeat <> '{}' or is_cleanup and waits_for is distinct from 'jobs');
+      and (repeat <> '{}'
+           or waits_for is distinct from 'jobs' and exists (select from gaia.dependencies_of(job.subsystem, job.key) where always));
 end $$;
