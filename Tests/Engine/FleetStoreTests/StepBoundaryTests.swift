@@ -192,4 +192,20 @@ struct StepBoundaryTests {
             try await f.answer("select gaia.state_in_run(job) from gaia.job where key = 'next'", "cancelled")
         }
     }
+
+    @Test("A child that moves to another run does not take along a job that it calls, but that was sent by itself")
+    func calledButNoChild() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("a", run: "one")
+            try await f.send("g", run: "one")
+            try await f.send("b", run: "two")
+            try await f.wait("a", for: "c")
+            try await f.wait("b", for: "c")
+            try await f.start("c")
+            try await f.call("c", "waiting", key: "g", n: 1)
+            try await f.sql("select gaia.cancel_run('one')")
+            try await f.expect("select key from gaia.job where run = 'two' order by key", is: ["b", "c"])
+            try await f.state("g", "cancelled cancelled")
+        }
+    }
 }
