@@ -118,4 +118,20 @@ struct StepEdgeCaseTests {
                 "select string_agg(key, ' ' order by key) from gaia.job where run = 's'", "b open shared")
         }
     }
+
+    @Test("An operator can end the pause before the next try of an undo")
+    func undoRunsNow() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.begin("k")
+            try await f.charge("k", "charge")
+            try await f.end("k", "cancelled")
+            try await f.start("k")
+            try await f.fail("k", "undo:charge", "transient", "retrying")
+            try await f.throwError("k", "retrying", "no", "undo:charge")
+            try await f.script("select fixture.set_time('job delay', now() + interval '1 hour')")
+            try await f.state("k", "retrying to cancelled")
+            try await f.answer("gaia.run_now('test', 'k')", "true")
+            try await f.state("k", "due to cancelled")
+        }
+    }
 }
