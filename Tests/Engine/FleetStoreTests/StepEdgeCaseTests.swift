@@ -134,4 +134,20 @@ struct StepEdgeCaseTests {
             try await f.state("k", "due to cancelled")
         }
     }
+
+    @Test("An undo that a replay adds to a finished call applies to that call only")
+    func undoOfOneStep() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.begin("k")
+            try await f.record("k", "mail")
+            try await f.callChild("k", "hotel")
+            try await f.end("k", "waiting")
+            try await f.run("hotel", "succeeded")
+            try await f.start("k")
+            try await f.write(
+                "k", "call", "hotel", "succeeded", #"{"type":"test.do.v1","key":"hotel","payload":{"n":6}}"#,
+                #"{"undo":"on-cancel"}"#)
+            try await f.answer("select string_agg(name, ' ') from gaia.outstanding_undos('test', 'k')", "hotel")
+        }
+    }
 }
