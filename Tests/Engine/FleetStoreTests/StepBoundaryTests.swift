@@ -208,4 +208,19 @@ struct StepBoundaryTests {
             try await f.state("g", "cancelled cancelled")
         }
     }
+
+    @Test("A job that is made due is published as a retry only if it has begun")
+    func reasonWhenDue() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.script(#"select gaia.enqueue('test.do.v1', '{"n":1}', 'delayed', '1 hour')"#)
+            try await f.begin("sleeps")
+            try await f.write("sleeps", "sleep", "nap", "waiting")
+            try await f.end("sleeps", "waiting")
+            try await f.answer(
+                "select bool_and(gaia.run_now('test', key)) from unnest(array['delayed', 'sleeps']) key", "true")
+            try await f.expect(
+                "select key || ' ' || reason from gaia.scheduled_job where due_at <= now() order by key",
+                is: ["delayed scheduled", "sleeps retry"])
+        }
+    }
 }
