@@ -223,4 +223,16 @@ struct StepBoundaryTests {
                 is: ["delayed scheduled", "sleeps retry"])
         }
     }
+
+    @Test("A rescue takes a job from a worker that is gone, and leaves a job alone that waits for its next attempt")
+    func rescuesOnlyRunning() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.begin("runs")
+            try await f.begin("retries")
+            try await f.throwError("retries", "retrying", "busy")
+            try await f.script("select fixture.raise_epoch(1)")
+            try await f.answer("gaia.rescue('test', '{runs,retries}')", "{runs}")
+            try await f.answer("select state from gaia.job where key = 'retries'", "retrying")
+        }
+    }
 }
