@@ -235,4 +235,19 @@ struct StepBoundaryTests {
             try await f.answer("select state from gaia.job where key = 'retries'", "retrying")
         }
     }
+
+    @Test("A stopped group that no step has followed goes on if its branch no longer throws")
+    func resumesAtOnce() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.begin("k")
+            try await f.write("k", "signal", "go", "waiting", "go")
+            try await f.write("k", "stop", "both", "succeeded", #"{"branch":0,"steps":["go"]}"#)
+            try await f.throwError("k", "retrying", "busy")
+            try await f.start("k")
+            try await f.write("k", "resume", "both", "waiting")
+            try await f.end("k", "waiting")
+            try await f.state("k", "due")
+            try await f.expect("select name || ' ' || state from gaia.step", is: ["go again"])
+        }
+    }
 }
