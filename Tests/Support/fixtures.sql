@@ -354,3 +354,7 @@ $$;
 -- A leader that has no process, in the first term.
 create or replace function fixture.add_leader() returns void
 language sql as $$ insert into gaia.leader (term, name) values (1, 'test') $$;
+
+-- Lets bulk actions count their jobs at once. They would wait until the queues have been read, but a test of the ledger has no broker.
+create or replace function fixture.pretend_queues_read() returns void
+language sql as $$ update gaia.bulk_action set unread = '{}' $$;

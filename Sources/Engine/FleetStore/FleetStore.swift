@@ -61,9 +61,9 @@ import PostgresClient
 /// | hook | used in | why |
 /// |---|---|---|
 /// | `gaia.ending_needs` | `Jobs` | a job with steps must stop its children and undo its steps before it ends |
-/// | `gaia.needs_undo` | `Jobs` | to cancel a failed job that has steps to undo means to give it up |
+/// | `gaia.needs_undo` | `Jobs` | to cancel a discarded job that has steps to undo means to give it up |
 /// | `gaia.needs_undo` | `Failures` | such a job winds down when it is dropped |
-/// | `gaia.needs_undo` | `Retry` | our advice says whether giving a failed job up would undo its steps |
+/// | `gaia.needs_undo` | `Retry` | our advice says whether giving a discarded job up would undo its steps |
 /// | `gaia.interrupted_step` | `Jobs` | the error of an indeterminate job names the step that has no result |
 /// | `gaia.forget_decoding` | `Jobs` | a restarted job gets a new chance, even if its payload has crashed workers |
 /// | `gaia.break_group_cycles` | `Backlog` | a group can wait for itself through dependencies and calls |

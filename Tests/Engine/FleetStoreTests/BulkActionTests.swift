@@ -416,8 +416,7 @@ extension Ledger {
 
     fileprivate func count(_ verb: BulkAction.Verb, _ filter: JobFilter) async throws -> String {
         let id = try await store.addBulkAction(verb, on: filter, by: "ada", within: .zero)
-        // There is no broker to read.
-        try await pool.script("update gaia.bulk_action set unread = '{}'")
+        try await pool.script("select fixture.pretend_queues_read()")
         try await store.countBulkAction(id, within: testTimeout)
         return id
     }

@@ -38,7 +38,7 @@ package struct StoppedJob: Sendable {
     package let undoesIfGivenUp: Bool
     /// For the objection `handled`: the first steps that the handler has run after the failure.
     package let laterSteps: [String]
-    /// The step whose signal the handler could not decode, if the job has failed for that reason.
+    /// The step whose signal the handler could not decode, if the job was discarded for that reason.
     package let undecodableSignal: String?
 }
 

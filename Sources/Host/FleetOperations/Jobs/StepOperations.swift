@@ -43,7 +43,7 @@ package struct ListSteps: FleetOperation {
         notes: [
             "steps": .array(of: .step),
             "recorded": .object(
-                "With `record`: the steps by name, as in the claim of a pull worker. `steps` is empty then."),
+                "With `record`: the steps by name, as the test kits read them. `steps` is empty then."),
         ], statuses: [410: "`details_removed`: retention has removed them."],
         errors: [404])
     let subsystem, key: String
