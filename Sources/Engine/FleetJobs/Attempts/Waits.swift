@@ -1,4 +1,4 @@
-// Sleeps, signals and calls, and the groups in which several of them can be open at once.
+// Sleeps, signals and calls, and the branches of `all` and `first`, which let a job wait for several at once.
 
 extension AttemptSteps {
     /// Writes a wait with the function that it gets, under the name that it gets.

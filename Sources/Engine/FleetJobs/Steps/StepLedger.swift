@@ -215,7 +215,7 @@ package enum StepAnswer: Sendable, Equatable {
 package struct RecordedStep: Sendable, Equatable {
     package var kind: StepKind
     package var answer: StepAnswer
-    /// Its place in the order in which the steps were first written.
+    /// The position of the step in its job. Steps are numbered when they are first recorded.
     package var number: Int
     package var undo: StepUndo?
     /// Whether a replay must reach it before it begins a new step.

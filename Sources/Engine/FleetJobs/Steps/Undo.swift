@@ -66,6 +66,7 @@ public struct Undo<Value>: Sendable {
     func bound(to context: JobContext, decode: @escaping (_ output: String, _ step: String) throws -> Value)
         -> StepDeclaration.Undo
     {
+        // This is safe, because the functions that callers pass capture no state.
         nonisolated(unsafe) let decode = decode
         return { step, output in
             try await run(context, StepUndo.prefix + step) {
