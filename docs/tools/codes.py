@@ -53,7 +53,7 @@ def rejection_reasons() -> set[str]:
 
 def problem_codes() -> set[str]:
     codes = literal_codes("Problem|tooMany|invalidToken") | set(find(r'self\.init\(\.\w+, code: "(\w+)"', "FleetFiles.swift"))
-    codes |= {*cases("PullLeases.swift", "Code"), *cases("JobSignal.swift", "Reason")}
+    codes |= {*cases("PullLeases.swift", "Code"), *cases("SignalMessage.swift", "Reason")}
     codes |= set(find(r'case \w+ = "(\w+)"', "Changes.swift"))
     codes |= {*find(r'Code = "(\w+)"', "Entrances.swift"), *find(r'case \.\w+: "(\w+)"', "EnqueueResult.swift")}
     codes |= set(find(r'rawValue \?\? "(\w+)"', "EnqueueService.swift"))

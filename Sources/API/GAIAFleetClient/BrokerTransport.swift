@@ -238,7 +238,7 @@ package final class BrokerTransport: JobTransport {
         return zip(documents, jobs).map { EnqueueResult($0.job, answer: $1) }
     }
 
-    package func send(_ signal: JobSignal) async throws {
+    package func send(_ signal: SignalMessage) async throws {
         let (outcome, answer) = try await ask(signal.request, traceparent: nil, within: timeout)
         guard let answer else {
             throw FleetClientError.unavailable(

@@ -207,7 +207,7 @@ package protocol JobTransport: Sendable {
     func send(_ document: JobDocument, in transaction: (String, String) async throws -> Void) async throws
         -> PendingResult
     func put(schedule: JobDocument) async throws
-    func send(_ signal: JobSignal) async throws
+    func send(_ signal: SignalMessage) async throws
     /// The result of a job that this client may not have sent.
     func result(of job: JobIdentity) -> PendingResult
     /// Sends requests to `gaia web`.

@@ -28,7 +28,7 @@ public final class JobHandle<Parameters>: Sendable {
     /// - Throws: `rejected` if the job has ended or the key belongs to another signal. After `unavailable`, send the same signal again.
     public func signal(_ name: String, payload: some Encodable = Bool?.none, key: String? = nil) async throws {
         let json = try RawJSON(encoding: payload, as: "the payload of the signal '\(name)'")
-        let signal = JobSignal(name, to: identity, payload: json, key: key)
+        let signal = SignalMessage(name, to: identity, payload: json, key: key)
         if let flaw = signal.flaw { throw FleetClientError.invalid(flaw) }
         try await transport.send(signal)
     }

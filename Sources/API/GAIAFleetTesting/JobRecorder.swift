@@ -54,7 +54,7 @@ private final class RecordingTransport: JobTransport {
     private struct State {
         var jobs: [JobDocument] = []
         var schedules: [ExactText: JobDocument] = [:]
-        var signals: [JobSignal] = []
+        var signals: [SignalMessage] = []
         var byIdentity: [JobIdentity: JobDocument] = [:]
         /// All handles of a job share one run.
         var runs: [JobIdentity: Task<JobResult, any Error>] = [:]
@@ -71,10 +71,10 @@ private final class RecordingTransport: JobTransport {
 
     func put(schedule: JobDocument) { state.withLock { $0.schedules[ExactText(schedule.job.key)] = schedule } }
 
-    var signals: [JobSignal] { state.withLock { $0.signals } }
+    var signals: [SignalMessage] { state.withLock { $0.signals } }
 
-    func send(_ signal: JobSignal) throws {
-        let first = state.withLock { state -> JobSignal in
+    func send(_ signal: SignalMessage) throws {
+        let first = state.withLock { state -> SignalMessage in
             let first = state.signals.first { $0.job == signal.job && ExactText($0.key) == ExactText(signal.key) }
             if first == nil { state.signals.append(signal) }
             return first ?? signal

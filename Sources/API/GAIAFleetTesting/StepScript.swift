@@ -38,7 +38,7 @@ public struct ScriptEntry: Sendable {
         throws -> ScriptEntry
     {
         let text = try PayloadCoding.encode(payload)
-        let signal = try JobSignal(name, to: JobIdentity(subsystem: "test", key: "test"), payload: RawJSON(text))
+        let signal = try SignalMessage(name, to: JobIdentity(subsystem: "test", key: "test"), payload: RawJSON(text))
         if let flaw = signal.flaw { throw FleetClientError.invalid(flaw) }
         return ScriptEntry(name: name, content: .signal(payload: text, after: time))
     }

@@ -21,7 +21,7 @@ import Tracing
 /// `status` is one of ``EnqueueResult/Status``; ``Enqueuer`` decides it. A request is acknowledged after everything in the answer
 /// is stored safely. After a crash it is redelivered, and jobs that were already enqueued are recognised by their keys.
 ///
-/// A request can also be one `JobSignal`.
+/// A request can also be one `SignalMessage`.
 final class EnqueueService: Sendable {
     private let store: FleetStore
     private let enqueuer: Enqueuer
@@ -94,7 +94,7 @@ final class EnqueueService: Sendable {
                 throw Rejection(.malformed, "a message property is not valid UTF-8; send properties as UTF-8")
             }
             let json = try RawJSON(delivery.body)
-            let signal = try JobSignal(request: json)
+            let signal = try SignalMessage(request: json)
             try delivery.checkHeaders(allowing: signal == nil ? JobHeader.times : [])
             guard delivery.properties.priority ?? 0 == 0 else {
                 throw Rejection(.malformed, "a request cannot have the property priority; give its jobs the member")
@@ -134,7 +134,7 @@ final class EnqueueService: Sendable {
         await answer(delivery, Array(body.utf8), flaw: flaw)
     }
 
-    private func send(_ signal: JobSignal, _ delivery: AMQPDelivery) async {
+    private func send(_ signal: SignalMessage, _ delivery: AMQPDelivery) async {
         func isOutage(_ error: any Error) -> Bool { (error as? PostgresError)?.isTransient ?? false }
         var json = JSONWriter()
         json.beginObject()

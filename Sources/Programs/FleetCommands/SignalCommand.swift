@@ -30,7 +30,8 @@ extension JobCommand {
             if let flaw = StepLimit.flaw(inName: name) { throw ProcessFailure(.usage, flaw) }
             let loaded = try settings.load()
             let identity = try await job.target(to: "signal", loaded)
-            let answer = try await loaded.perform(SignalJob(JobSignal(name, to: identity, payload: document, key: key)))
+            let answer = try await loaded.perform(
+                SignalJob(SignalMessage(name, to: identity, payload: document, key: key)))
             let sent: PrintableText = "the signal '\(name)' was sent to \(answer.job)"
             let repeated: PrintableText =
                 "\(answer.job) already has the signal '\(name)'; to send another, give it a new --key"

@@ -172,7 +172,7 @@ struct StepKitTests {
             let job = try Job(Order(), key: "k")
             try await fleet.enqueue([job])
             try await began.pass()
-            _ = try await fleet.store.signal(JobSignal("go", to: job.identity, payload: RawJSON("7")))
+            _ = try await fleet.store.signal(SignalMessage("go", to: job.identity, payload: RawJSON("7")))
             let (ledger, claim) = (StepStore(fleet.store), ClaimID(job.identity, token: 1))
             var memory = InMemorySteps(job, isRepeatable: isRepeatable, script: [try .signal("go", 7)])
             for (index, (name, write)) in writes.enumerated() {

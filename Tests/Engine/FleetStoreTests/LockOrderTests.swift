@@ -202,7 +202,7 @@ struct LockOrderTests {
             try await store.staged(due.shuffled(using: &random), term: term)
             let names = some(&random)
             do {
-                try await store.signal(JobSignal("go", to: Ledger.identity(names[0]), key: "\(round)"))
+                try await store.signal(SignalMessage("go", to: Ledger.identity(names[0]), key: "\(round)"))
             } catch let refusal as SignalRefusal {
                 #expect(refusal.reason == .ended || refusal.reason == .busy)
             }

@@ -85,7 +85,7 @@ struct OpenTransactionTests {
             #expect(try await StepStore(ledger.store).write(wait, step: "wait", of: id) == .waiting)
             try await ledger.pool.withConnection { application in
                 try await application.script("begin; select gaia.record_step('test/k', \(claim.token), 'book')")
-                #expect(try await ledger.store.signal(JobSignal("go", to: id.identity)) == .sent)
+                #expect(try await ledger.store.signal(SignalMessage("go", to: id.identity)) == .sent)
                 try await Self.lead(ledger.store, ending: worker)
                 try await application.script("commit")
             }

@@ -22,7 +22,7 @@ struct SignalTests {
         /// - Returns: the answer, or the code of the refusal.
         @discardableResult
         func send(_ name: String, to job: String, _ payload: String = "1", key: String? = nil) async throws -> String {
-            let signal = JobSignal(name, to: Ledger.identity(job), payload: try RawJSON(payload), key: key)
+            let signal = SignalMessage(name, to: Ledger.identity(job), payload: try RawJSON(payload), key: key)
             do { return try await ledger.store.signal(signal).rawValue } catch let refusal as SignalRefusal {
                 #expect(refusal.description.contains(name), "\(refusal)")
                 return refusal.reason.rawValue
@@ -92,7 +92,8 @@ struct SignalTests {
             let large = "\"" + String(repeating: "a", count: StepLimit.signalBytes) + "\""
             #expect(try await bench.send("large", to: "k", large) == "invalid_signal")
             await #expect(throws: SignalRefusal.self) {
-                try await bench.ledger.store.signal(JobSignal("go", to: JobIdentity(subsystem: "nowhere", key: "k")))
+                try await bench.ledger.store.signal(
+                    SignalMessage("go", to: JobIdentity(subsystem: "nowhere", key: "k")))
             }
             try await bench.ledger.pool.script(
                 "select gaia.signal('test/k', 'more', key => n::text) from generate_series(2, \(StepLimit.signals)) n")

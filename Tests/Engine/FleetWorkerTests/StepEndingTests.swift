@@ -65,7 +65,7 @@ extension TestFleet {
     fileprivate func awaitWait() async throws { try await awaitJob(where: "key = 'k' and waits_for = 'step'") }
 
     fileprivate func signal(_ name: String) async throws {
-        _ = try await store.signal(JobSignal(name, to: Self.order, payload: RawJSON("true")))
+        _ = try await store.signal(SignalMessage(name, to: Self.order, payload: RawJSON("true")))
     }
 }
 

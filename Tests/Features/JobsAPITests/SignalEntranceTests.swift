@@ -81,7 +81,7 @@ struct SignalEntranceTests {
                 try await application.script("rollback")
             }
             #expect(try await fleet.leftover(in: FleetBroker.enqueueQueue) == 0)
-            #expect(try await fleet.store.signal(JobSignal("go", to: Ledger.identity("k"))) == .duplicate)
+            #expect(try await fleet.store.signal(SignalMessage("go", to: Ledger.identity("k"))) == .duplicate)
         }
     }
 

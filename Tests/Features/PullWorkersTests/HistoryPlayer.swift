@@ -104,7 +104,7 @@ struct HistoryPlayer {
             if isWaiting { try await end(with: .suspended) }
         case .signal:
             isWaiting = false
-            _ = try await store.signal(JobSignal("go", to: Ledger.identity(key)))
+            _ = try await store.signal(SignalMessage("go", to: Ledger.identity(key)))
             _ = try await store.followWakes(atMost: 10, term: pull.term)
         }
     }

@@ -32,7 +32,7 @@ extension HTTPAnswer {
 extension PullFleet {
     func signal(_ name: String, to key: String, _ payload: String = "null") async throws {
         let job = JobIdentity(subsystem: "demo", key: key)
-        _ = try await store.signal(JobSignal(name, to: job, payload: RawJSON(payload)))
+        _ = try await store.signal(SignalMessage(name, to: job, payload: RawJSON(payload)))
     }
 
     /// A worker with the job `demo/k`.

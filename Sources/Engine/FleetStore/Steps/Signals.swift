@@ -9,7 +9,7 @@ extension FleetStore {
     ///
     /// - Throws: `SignalRefusal` or `PostgresError`.
     @discardableResult
-    package func signal(_ signal: JobSignal) async throws -> SignalAnswer {
+    package func signal(_ signal: SignalMessage) async throws -> SignalAnswer {
         if let flaw = signal.flaw { throw SignalRefusal(.invalid, flaw) }
         let sending = SQL.sendSignal(
             job: signal.job.description, name: signal.name, payload: signal.payload.text, key: signal.key)
@@ -32,7 +32,7 @@ extension FleetStore {
     }
 
     /// Whether the job has a signal with this key.
-    package func has(_ signal: JobSignal) async throws -> Bool {
+    package func has(_ signal: SignalMessage) async throws -> Bool {
         let job = signal.job
         return try await pool.execute(SQL.hasSignal(key: job.key, subsystem: job.subsystem, signalKey: signal.key)) > 0
     }

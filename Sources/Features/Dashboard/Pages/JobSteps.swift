@@ -116,7 +116,8 @@ extension DashboardPages {
     func signal() throws -> Action {
         let payload = try self["json"].isEmpty ? nil : Self.json(self["json"], "The payload")
         return Action(
-            SignalJob(JobSignal(self["name"], to: try identity(), payload: payload, key: self["key"])), in: operations,
+            SignalJob(SignalMessage(self["name"], to: try identity(), payload: payload, key: self["key"])),
+            in: operations,
             question: "Send the signal '\(self["name"].prefix(200))'? You cannot take it back.")
     }
 }

@@ -32,7 +32,7 @@ package struct SignalJob: ChangingOperation {
     let payload: RawJSON?
     let key: String?
 
-    package init(_ signal: JobSignal) {
+    package init(_ signal: SignalMessage) {
         (subsystem, job, name) = (signal.job.subsystem, signal.job.key, signal.name)
         (payload, key) = (signal.payload, signal.key)
     }
@@ -59,7 +59,7 @@ package struct SignalJob: ChangingOperation {
 
     package func run(in context: OperationContext) async throws -> Answer {
         let identity = try await context.job(subsystem, job).identity
-        let signal = JobSignal(name, to: identity, payload: payload, key: key)
+        let signal = SignalMessage(name, to: identity, payload: payload, key: key)
         do {
             if let caller = context.caller { try context.unfinished?.requireRoom(for: caller, toCancel: true) }
         } catch {

@@ -3,7 +3,7 @@
 /// ```json
 /// {"signal": {"job": "shop/order-17", "name": "approved", "payload": {"by": "ada"}, "key": "approval-4711"}}
 /// ```
-package struct JobSignal: Sendable, Equatable {
+package struct SignalMessage: Sendable, Equatable {
     package let job: JobIdentity
     package let name: String
     package let payload: RawJSON
