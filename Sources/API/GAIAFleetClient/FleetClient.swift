@@ -250,3 +250,34 @@ extension JobTransport {
         }
     }
 }
+
+extension JobOptions {
+    /// Checks and encodes the parameters.
+    package func job<Parameters: JobParameters>(_ parameters: Parameters, key: String, producer: String?) throws -> Job
+    {
+        var job: Job
+        do {
+            try parameters.validate()
+            job = try Job(parameters, key: key, subject: subject)
+        } catch {
+            throw FleetClientError.invalid("the job '\(key)' is not a valid \(Parameters.type): \(error)")
+        }
+        (job.deadline, job.attemptsMax, job.backoff) = (deadline, attemptsMax, backoff)
+        (job.producer, job.expiry) = (producer, expiry)
+        (job.priority, job.group, job.run) = (priority, group, run)
+        return job
+    }
+
+    /// Checks the key and the options as a dispatcher does. So the caller gets the error, even if it never waits for the result.
+    package func document(_ job: Job, cron: CronRequest? = nil) throws -> JobDocument {
+        do {
+            if let flaw = job.flawInOrder { throw InvalidJobDocument(flaw) }
+            let document = JobDocument(
+                job: job, payload: try RawJSON(job.payload).text, delay: delay, cron: cron, after: after)
+            _ = try JobDocument(Array(document.line.utf8))
+            return document
+        } catch {
+            throw FleetClientError.invalid("the job '\(job.key)' is not valid: \(error)")
+        }
+    }
+}

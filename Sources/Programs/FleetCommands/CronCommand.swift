@@ -44,7 +44,7 @@ struct CronCommand: AsyncParsableCommand {
         var catchUp = CronCatchUp.last
         @Option(help: "What a tick does while an earlier run has not ended.")
         var overlap = CronOverlap.allow
-        @OptionGroup(title: "Options of each job") var options: JobOptions
+        @OptionGroup(title: "Options of each job") var options: JobArguments
 
         func run() async throws {
             let answer = try await settings.load().perform(SetSchedule(checked()))

@@ -54,7 +54,7 @@ struct EnqueueCommand: AsyncParsableCommand {
         name: .customLong("run"),
         help: ArgumentHelp("The run of the job, or of the lines of the file that name none.", valueName: "run"))
     var runName: String?
-    @OptionGroup(title: "Options of a single job") var options: JobOptions
+    @OptionGroup(title: "Options of a single job") var options: JobArguments
     @Option(help: ArgumentHelp("A file with one job per line; '-' for standard input.", valueName: "path"))
     var file: String?
     @Flag(help: "Wait for the result and print it; for a single job.")

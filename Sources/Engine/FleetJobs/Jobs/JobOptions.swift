@@ -1,5 +1,3 @@
-import FleetModel
-
 /// When and how a job runs. What is nil is left to the job's type.
 public struct JobOptions: Sendable, Equatable {
     /// How long to wait before the job runs. A delay needs a running dispatcher.
@@ -34,34 +32,5 @@ public struct JobOptions: Sendable, Equatable {
         (self.delay, self.deadline, self.attemptsMax) = (delay, deadline, attemptsMax)
         (self.backoff, self.subject, self.after) = (backoff, subject, after)
         (self.priority, self.group, self.run, self.expiry) = (priority, group, run, expiry)
-    }
-
-    /// Checks and encodes the parameters.
-    package func job<Parameters: JobParameters>(_ parameters: Parameters, key: String, producer: String?) throws -> Job
-    {
-        var job: Job
-        do {
-            try parameters.validate()
-            job = try Job(parameters, key: key, subject: subject)
-        } catch {
-            throw FleetClientError.invalid("the job '\(key)' is not a valid \(Parameters.type): \(error)")
-        }
-        (job.deadline, job.attemptsMax, job.backoff) = (deadline, attemptsMax, backoff)
-        (job.producer, job.expiry) = (producer, expiry)
-        (job.priority, job.group, job.run) = (priority, group, run)
-        return job
-    }
-
-    /// Checks the key and the options as a dispatcher does. So the caller gets the error, even if it never waits for the result.
-    package func document(_ job: Job, cron: CronRequest? = nil) throws -> JobDocument {
-        do {
-            if let flaw = job.flawInOrder { throw InvalidJobDocument(flaw) }
-            let document = JobDocument(
-                job: job, payload: try RawJSON(job.payload).text, delay: delay, cron: cron, after: after)
-            _ = try JobDocument(Array(document.line.utf8))
-            return document
-        } catch {
-            throw FleetClientError.invalid("the job '\(job.key)' is not valid: \(error)")
-        }
     }
 }

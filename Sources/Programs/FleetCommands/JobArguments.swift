@@ -4,7 +4,7 @@ import FleetHost
 import FleetModel
 
 /// The options of a job, for `gaia enqueue` and `gaia cron set`.
-struct JobOptions: ParsableArguments {
+struct JobArguments: ParsableArguments {
     @Option(
         help: ArgumentHelp(
             "Discard the job if it has not started by then, as in 2027-01-31T08:00:00Z.", valueName: "time"))
