@@ -203,6 +203,7 @@ let package = Package(
         // `gaia-lab chaos` preloads it into workers to set their clocks wrong.
         .library(name: "ClockShift", type: .dynamic, targets: ["CClockShift"]),
         .library(name: "GAIAFleet", targets: ["GAIAFleet"]),
+        .library(name: "GAIAFleetJobs", targets: ["GAIAFleetJobs"]),
         .library(name: "GAIAFleetClient", targets: ["GAIAFleetClient"]),
         .library(name: "GAIAFleetTesting", targets: ["GAIAFleetTesting"]),
         .library(name: "GAIAFleetMonitoring", targets: ["GAIAFleetMonitoring"]),
@@ -482,8 +483,11 @@ let package = Package(
                 metrics, lifecycle, log, tracing,
             ]),
         api.library(
-            "GAIAFleetClient", ["FleetModel", "FleetBroker", "AMQPClient", "CurlClient", log, lifecycle, tracing]),
-        api.library("GAIAFleetTesting", ["FleetModel", "GAIAFleetClient"]),
+            "GAIAFleetClient",
+            ["GAIAFleetJobs", "FleetModel", "FleetBroker", "AMQPClient", "CurlClient", log, lifecycle, tracing]),
+        // These two must not depend on a driver, so that the tests of handlers build anywhere.
+        api.library("GAIAFleetJobs", ["FleetJobs", log]),
+        api.library("GAIAFleetTesting", ["FleetJobs", "GAIAFleetJobs"]),
         api.library(
             "GAIAFleetSubsystems",
             [

@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetModel
+import GAIAFleetJobs
 import Logging
 import SystemThreads
 
@@ -107,8 +108,12 @@ package final class BrokerTransport: JobTransport {
 
     // MARK: The ledger
 
-    package func web<Value>(_ body: (WebConnection) async throws -> Value) async throws -> Value {
-        try await requests.use(body)
+    package func request(_ method: String, _ path: String, body: [UInt8]?) async throws -> RawJSON {
+        try await requests.use { try await $0.send(method, path, body: body) }
+    }
+
+    package func record(of job: JobIdentity) async throws -> RawJSON? {
+        try await requests.use { try await $0.record(of: job) }
     }
 
     package func result(of job: JobIdentity) -> PendingResult {

@@ -1,23 +1,19 @@
-import FleetModel
+import GAIAFleetJobs
 import Tracing
 
-extension JobDocument {
-    /// A copy whose job continues the trace of the current task, unless a middleware has set its `traceparent`.
-    var inCurrentTrace: JobDocument {
-        guard job.traceparent == nil else { return self }
-        return with { job in
-            if let context = ServiceContext.current {
-                InstrumentationSystem.instrument.inject(context, into: &job, using: JobInjector())
-            } else {
-                // A worker without a tracer makes no spans, but it still passes on the trace of its job.
-                job.traceparent = JobContext.current?.traceparent
-            }
-        }
+extension FleetClient {
+    /// The W3C trace context of the current task.
+    package static var currentTraceparent: String? {
+        // A worker without a tracer makes no spans, but it still passes on the trace of its job.
+        guard let context = ServiceContext.current else { return JobContext.current?.traceparent }
+        var traceparent: String?
+        InstrumentationSystem.instrument.inject(context, into: &traceparent, using: TraceparentInjector())
+        return traceparent
     }
 }
 
-private struct JobInjector: Injector {
-    func inject(_ value: String, forKey key: String, into job: inout Job) {
-        if key == "traceparent" { job.traceparent = value }
+private struct TraceparentInjector: Injector {
+    func inject(_ value: String, forKey key: String, into traceparent: inout String?) {
+        if key == "traceparent" { traceparent = value }
     }
 }

@@ -2,6 +2,7 @@ import Credentials
 import CurlClient
 import FleetModel
 import FoundationEssentials
+import GAIAFleetJobs
 import Synchronization
 
 /// The address of `gaia web`, and a token. A client needs them for all that reads or changes the ledger, such as a cancellation.

@@ -1,6 +1,7 @@
 import Credentials
 import CurlClient
 import FleetModel
+import GAIAFleetJobs
 import Synchronization
 
 /// Sends requests to `gaia web` with a token, and repeats each until the fleet itself has answered.
@@ -177,10 +178,6 @@ package struct WebConnection: Sendable, CustomReflectable {
         } while ContinuousClock.now < end
         return nil
     }
-}
-
-extension JobIdentity {
-    var path: String { "/v1/jobs/\(subsystem.percentEncoded)/\(key.percentEncoded)" }
 }
 
 extension JobResult {

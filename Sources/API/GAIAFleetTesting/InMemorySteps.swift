@@ -1,4 +1,4 @@
-import FleetModel
+import FleetJobs
 
 /// The steps of one job in memory, with the rules and the messages of `gaia.write_step`. Its time passes only when it is skipped.
 package struct InMemorySteps: Sendable {
@@ -270,7 +270,7 @@ package struct InMemorySteps: Sendable {
     }
 
     private func flaw(in write: StepWrite, step name: String) -> String? {
-        if let flaw = write.flaw(step: name, outputBytesMax: SharedSettings().outputBytesMax) { return flaw }
+        if let flaw = write.flaw(step: name, outputBytesMax: DefaultLimits.outputBytes) { return flaw }
         var time = Duration.zero
         switch write {
         case .sleep(let span): time = span

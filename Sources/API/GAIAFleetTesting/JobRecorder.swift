@@ -1,5 +1,5 @@
-import FleetModel
-import GAIAFleetClient
+import FleetJobs
+import GAIAFleetJobs
 import Synchronization
 
 /// Records the jobs that your code sends. Pass its ``client`` to the code in place of a client for the broker.
@@ -116,9 +116,11 @@ private final class RecordingTransport: JobTransport {
         }
     }
 
-    func web<Value>(_: (WebConnection) async throws -> Value) throws -> Value {
+    func request(_: String, _: String, body _: [UInt8]?) throws -> RawJSON {
         throw FleetClientError.invalid("a JobRecorder has no ledger; test 'status', 'cancel' and 'retry' with a fleet")
     }
+
+    func record(of job: JobIdentity) throws -> RawJSON? { try request("GET", job.path, body: nil) }
 
     /// - Returns: the first job with this key.
     private func record(_ document: JobDocument) -> JobDocument {

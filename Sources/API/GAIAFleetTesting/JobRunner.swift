@@ -1,5 +1,5 @@
-import FleetModel
-@_exported import GAIAFleetClient
+import FleetJobs
+@_exported import GAIAFleetJobs
 import Synchronization
 
 /// Runs jobs in tests, without a broker or a database. It works with any test framework.
@@ -224,7 +224,7 @@ public struct JobRunner: Sendable {
         func rejected(_ reason: String, _ message: String) -> FleetClientError {
             .rejected(job.identity, reason: reason, message: message)
         }
-        let bytesMax = SharedSettings().payloadBytesMax
+        let bytesMax = DefaultLimits.payloadBytes
         guard job.payload.count <= bytesMax else {
             throw rejected("too-large", "the payload has \(job.payload.count) bytes; at most \(bytesMax) are allowed")
         }
@@ -243,13 +243,13 @@ public struct JobRunner: Sendable {
         _ job: JobDefinition.Prepared, _ context: JobContext, _ steps: AttemptSteps, timeout: Duration,
         remaining: Duration?
     ) async throws -> Outcome {
-        let (outcome, ended) = (Shared<Outcome?>(nil), AsyncSignal())
+        let (outcome, ended) = (Shared<Outcome?>(nil), HandlerEnd())
         // Not a child task, because a handler that never ends must not hang the test.
         let handler = Task {
             let end: Outcome
             do {
                 let output = try await JobContext.$current.withValue(context) { try await job(context) }
-                end = Outcome(output: output, bytesMax: SharedSettings().outputBytesMax)
+                end = Outcome(output: output, bytesMax: DefaultLimits.outputBytes)
             } catch {
                 end = Outcome(error: error, of: job)
             }

@@ -1,5 +1,5 @@
-import FleetModel
-import GAIAFleetClient
+import FleetJobs
+import GAIAFleetJobs
 
 extension JobRunner {
     /// Checks that a real job can go on with these handlers, so that you find a breaking change before you deploy it.

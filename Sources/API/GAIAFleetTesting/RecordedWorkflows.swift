@@ -1,4 +1,4 @@
-import FleetModel
+import FleetJobs
 import Synchronization
 
 /// A job that a handler has enqueued with `context.enqueue`.

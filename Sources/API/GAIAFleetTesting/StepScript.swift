@@ -1,4 +1,4 @@
-import FleetModel
+import FleetJobs
 
 /// Where a ``JobRunner`` lets the worker of a job crash. A crash uses no attempt, and the handler then runs again from its first line.
 public enum Crashes: Sendable {

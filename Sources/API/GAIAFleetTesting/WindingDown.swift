@@ -1,4 +1,4 @@
-import FleetModel
+import FleetJobs
 
 // How a job with steps ends in a `JobRunner`: what cancels it, and what its undos mean for its last state.
 

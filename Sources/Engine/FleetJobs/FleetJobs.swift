@@ -36,5 +36,5 @@
 /// | `Schemas` | ``JSONSchema``, written by hand or inferred from a type |
 /// | `JSON` | reading and writing payloads without changing them |
 /// | `Time` | times in payloads, and the cron expression that a job's document can have |
-/// | `Text` | comparing names, and quoting them in errors |
+/// | `Text` | comparing names, and quoting them in errors, commands and URLs |
 enum FleetJobs {}

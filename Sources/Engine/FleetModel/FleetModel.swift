@@ -10,7 +10,7 @@
 /// | `Messages` | what producers, workers and dispatchers tell each other besides jobs and results |
 /// | `Settings` | how a part of the fleet declares its settings |
 /// | `Tasks` | waking, repeating and cleaning up long-running tasks |
-/// | `Text` | text for terminals, shells and URLs |
+/// | `Text` | text for terminals |
 /// | `Types` | what the fleet knows about job types and subsystems, and the checks of a payload without its handler |
 package enum FleetModel {
     /// The version, as shown by `gaia --version` and reported to the broker and the database.

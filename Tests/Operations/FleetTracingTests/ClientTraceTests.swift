@@ -23,6 +23,13 @@ private struct OwnTrace: JobMiddleware {
     }
 }
 
+/// Finds the current trace as a client for a broker does.
+private func tracingClient(_ recorder: JobRecorder, middleware: [any JobMiddleware] = []) -> FleetClient {
+    FleetClient(
+        transport: recorder.client.transport, name: "test", middleware: middleware,
+        traceparent: { FleetClient.currentTraceparent })
+}
+
 @Suite("The trace of a job that a client sends")
 struct ClientTraceTests {
     @Test("Each job gets the current span, unless a middleware has set another")
@@ -30,12 +37,13 @@ struct ClientTraceTests {
         let dropped = Counter(label: "dropped", dimensions: [], factory: MetricsRegistry())
         let tracer = FleetTracer(ratio: 1, queue: SpanQueue(limit: 100, batch: 1_000, dropped: dropped))
         let span = tracer.startSpan("request", context: .topLevel)
-        let recorder = JobRecorder(middleware: [OwnTrace()])
+        let recorder = JobRecorder()
+        let client = tracingClient(recorder, middleware: [OwnTrace()])
         try await withTracer(tracer) { () async throws -> Void in
             try await ServiceContext.$current.withValue(span.context) { () async throws -> Void in
-                _ = try await recorder.client.send(["a", "own", "b"].map { (Wave(), $0) })
+                _ = try await client.send(["a", "own", "b"].map { (Wave(), $0) })
             }
-            _ = try await recorder.client.send(Wave(), key: "outside")
+            _ = try await client.send(Wave(), key: "outside")
         }
         span.end()
         let current: String = try #require(tracer.traceparent(of: span.context))
@@ -50,8 +58,9 @@ struct ClientTraceTests {
         let context = JobContext(type: Wave.type, key: "parent", attempt: 1, token: 1, subject: nil, traceparent: other)
         try await JobContext.$current.withValue(context) { () async throws -> Void in
             _ = try await recorder.client.send(Wave(), key: "child")
+            _ = try await tracingClient(recorder).send(Wave(), key: "second")
         }
         let sent = recorder.jobs.map(\.job.traceparent)
-        #expect(sent == [other])
+        #expect(sent == [other, other])
     }
 }

@@ -3,9 +3,9 @@ package struct SharedSettings: SettingGroup {
     /// How long to wait for the broker and the database at the start.
     package var startWait: Duration = .seconds(60)
     /// The largest payload of a job.
-    package var payloadBytesMax = 1 << 20
+    package var payloadBytesMax = DefaultLimits.payloadBytes
     /// The largest output of a job or a step.
-    package var outputBytesMax = 1 << 20
+    package var outputBytesMax = DefaultLimits.outputBytes
 
     package init() {}
 

@@ -1,10 +1,10 @@
-import AMQPClient
-@_exported import FleetModel
+// What job types and handlers import. It depends on no driver and no C library, so it builds wherever Swift does.
+
+@_exported import FleetJobs
 @_exported import Logging
-@_exported import ServiceLifecycle
 
 /// Sends jobs and waits for their results. It needs the broker, but no database. To read, cancel or retry jobs, it also needs
-/// ``WebAccess``.
+/// `WebAccess`.
 ///
 /// ```swift
 /// let greeting = try await FleetClient(url: url).withConnection { client in
@@ -19,56 +19,23 @@ import AMQPClient
 /// ```
 ///
 /// Use one client for the whole process. Run it as a service, or with ``withConnection(isolation:_:)``. It reconnects by itself.
-public struct FleetClient: Service {
-    private let transport: any JobTransport
+/// The initializers are in `GAIAFleetClient`. Code that is only given a client, such as a handler, needs only `GAIAFleetJobs`.
+public struct FleetClient: Sendable {
+    package let transport: any JobTransport
     private let name: String
     private let middleware: [any JobMiddleware]
+    /// The W3C trace context of the current task.
+    private let traceparent: @Sendable () -> String?
 
     /// The most jobs in one call of `send`: 10,000.
     public static let jobsMax = EnqueueRequest.jobsMax
 
-    /// - Parameters:
-    ///   - configuration: the broker. Its `connectionName` is stored with each job, as the producer.
-    ///   - middleware: called around each `send`.
-    ///   - timeout: how long `send` waits for each step: the first connection, the broker's confirm, the dispatcher's answer.
     package init(
-        _ configuration: AMQPConfiguration, web: WebAccess? = nil, middleware: [any JobMiddleware] = [],
-        timeout: Duration = .seconds(30),
-        logger: Logger = Logger(label: "gaia.client")
+        transport: any JobTransport, name: String, middleware: [any JobMiddleware],
+        traceparent: @escaping @Sendable () -> String? = { JobContext.current?.traceparent }
     ) {
-        self.init(
-            transport: BrokerTransport(configuration, web: web, timeout: timeout, logger: logger),
-            name: configuration.connectionName, middleware: middleware)
-    }
-
-    /// Creates a client. It connects when it runs.
-    ///
-    /// - Parameters:
-    ///   - url: the broker, such as `amqp://user:password@localhost:5672/gaia`.
-    ///   - name: the producer's name in the ledger and in RabbitMQ's management UI.
-    ///   - web: only for what reads or changes the ledger. A request there is repeated for `timeout`.
-    ///   - middleware: called around each `send`.
-    ///   - timeout: how long `send` waits for each step: the first connection, the broker's confirm, the dispatcher's answer.
-    ///   - logger: gets the client's log lines.
-    /// - Throws: if the URL is not valid.
-    public init(
-        url: String, name: String = "gaia client", web: WebAccess? = .environment, middleware: [any JobMiddleware] = [],
-        timeout: Duration = .seconds(30), logger: Logger = Logger(label: "gaia.client")
-    ) throws {
-        var configuration = try AMQPConfiguration(url: url)
-        configuration.connectionName = name
-        self.init(configuration, web: web, middleware: middleware, timeout: timeout, logger: logger)
-    }
-
-    package init(transport: any JobTransport, name: String, middleware: [any JobMiddleware]) {
         (self.transport, self.name, self.middleware) = (transport, name, middleware)
-    }
-
-    /// Keeps the client connected until a graceful shutdown, or until the task is cancelled. Call it once.
-    ///
-    /// - Throws: an error of the broker that a retry cannot fix, such as a wrong password.
-    public func run() async throws {
-        try await cancelWhenGracefulShutdown { try await transport.run() }
+        self.traceparent = traceparent
     }
 
     /// Keeps the client connected while `body` runs. You cannot use the client afterwards.
@@ -162,7 +129,9 @@ public struct FleetClient: Service {
             var documents: [JobDocument] = []
             for (job, given) in zip(changed, jobs) {
                 if let flaw = given.options.after.flaw(for: [job]) { throw FleetClientError.invalid(flaw) }
-                documents.append(try given.options.document(job).inCurrentTrace)
+                let document = try given.options.document(job)
+                // The job continues the trace of the current task, unless a middleware has set another.
+                documents.append(job.traceparent == nil ? document.with { $0.traceparent = traceparent() } : document)
             }
             let replies = try await send(documents)
             handles = zip(changed, replies).map { JobHandle($0.identity, reply: $1, transport: transport) }
@@ -210,13 +179,20 @@ package protocol JobTransport: Sendable {
     func send(_ signal: SignalMessage) async throws
     /// The result of a job that this client may not have sent.
     func result(of job: JobIdentity) -> PendingResult
-    /// Sends requests to `gaia web`.
-    func web<Value>(_ body: (WebConnection) async throws -> Value) async throws -> Value
+    /// Sends a request to `gaia web`, and returns its answer.
+    func request(_ method: String, _ path: String, body: [UInt8]?) async throws -> RawJSON
+    /// The job's record in the HTTP API, or nil while the ledger does not have the job.
+    func record(of job: JobIdentity) async throws -> RawJSON?
+}
+
+extension JobIdentity {
+    /// The job's path in the HTTP API.
+    package var path: String { "/v1/jobs/\(subsystem.percentEncoded)/\(key.percentEncoded)" }
 }
 
 extension RawJSON {
     /// - Parameter what: names the value in the error.
-    init(encoding value: some Encodable, as what: String) throws {
+    package init(encoding value: some Encodable, as what: String) throws {
         do { try self.init(PayloadCoding.encode(value)) } catch {
             throw FleetClientError.invalid("\(what) cannot be written as JSON: \(error)")
         }
@@ -233,7 +209,7 @@ extension JobTransport {
             texts.append("\"\(name)\":\(json.text)")
         }
         let body = members.isEmpty ? nil : Array("{\(texts.joined(separator: ","))}".utf8)
-        return try await web { try await $0.send(method, path, body: body) }
+        return try await request(method, path, body: body)
     }
 
     /// Runs while `body` runs. If the transport has failed, its error is thrown, because it is the cause of the body's error.

@@ -1,11 +1,11 @@
-import FleetModel
+import FleetJobs
 import Synchronization
 
 /// One job. Its methods throw ``FleetClientError``, or `CancellationError`.
 ///
 /// The handle from `send` gets the job's result over the broker. It keeps that result, so you can wait late, and more than once. A
 /// handle of a job that was sent in a transaction, found by its key, or retried through the handle, asks `gaia web` instead. That
-/// needs ``WebAccess``, like ``status()``, ``cancel(reason:)`` and ``retry(payload:patch:repeating:confirm:)``.
+/// needs `WebAccess`, like ``status()``, ``cancel(reason:)`` and ``retry(payload:patch:repeating:confirm:)``.
 public final class JobHandle<Parameters>: Sendable {
     /// Subsystem and key, as `gaia job show` takes them.
     public let identity: JobIdentity
@@ -37,7 +37,7 @@ public final class JobHandle<Parameters>: Sendable {
     ///
     /// - Returns: nil if the ledger does not have the job. That includes a job that is still only in its queue.
     public func status() async throws -> JobStatus? {
-        guard let record = try await transport.web({ try await $0.record(of: identity) }) else { return nil }
+        guard let record = try await transport.record(of: identity) else { return nil }
         guard let state = JobState(rawValue: record["state"]?.string ?? "") else {
             throw FleetClientError.unreadable(identity, "its record has no known state")
         }

@@ -1,6 +1,6 @@
-import FleetModel
+import FleetJobs
 
-/// The jobs of one pipeline: those that were sent with the same ``JobOptions/run``. Its methods need ``WebAccess``, and throw
+/// The jobs of one pipeline: those that were sent with the same ``JobOptions/run``. Its methods need `WebAccess`, and throw
 /// ``FleetClientError``.
 public struct RunHandle: Sendable {
     /// The name of the run.
