@@ -22,12 +22,23 @@ public final class JobHandle<Parameters>: Sendable {
     /// Sends a signal to the job, and returns when the ledger has it. The job need not exist yet. It needs a running dispatcher.
     ///
     /// - Parameters:
-    ///   - name: the name that the handler waits for.
+    ///   - signal: the signal that the handler waits for.
     ///   - payload: what the handler gets, with at most 256 KiB as JSON.
     ///   - key: makes a repeat harmless. Without one, the job gets a signal of this name only once.
     /// - Throws: `rejected` if the job has ended or the key belongs to another signal. After `unavailable`, send the same signal again.
-    public func signal(_ name: String, payload: some Encodable = Bool?.none, key: String? = nil) async throws {
-        let json = try RawJSON(encoding: payload, as: "the payload of the signal '\(name)'")
+    public func signal<Payload: Encodable>(_ signal: JobSignal<Payload>, _ payload: Payload, key: String? = nil)
+        async throws
+    {
+        let json = try RawJSON(encoding: payload, as: "the payload of the signal '\(signal.name)'")
+        try await send(signal.name, json, key: key)
+    }
+
+    /// Sends a signal without a payload, in the same way as ``signal(_:_:key:)``.
+    public func signal(_ signal: JobSignal<Void>, key: String? = nil) async throws {
+        try await send(signal.name, nil, key: key)
+    }
+
+    private func send(_ name: String, _ json: RawJSON?, key: String?) async throws {
         let signal = SignalMessage(name, to: identity, payload: json, key: key)
         if let flaw = signal.flaw { throw FleetClientError.invalid(flaw) }
         try await transport.send(signal)
@@ -103,11 +114,16 @@ public struct JobStatus: Sendable {
     public let record: RawJSON
 }
 
-extension JobHandle where Parameters: JobWithOutput {
+extension JobHandle where Parameters: JobParameters, Parameters.Output: Decodable {
     /// The same as ``output(within:)``, but it decodes the output.
     public func value(within limit: Duration) async throws -> Parameters.Output {
         try ResultMessage.decode(try await output(within: limit), of: identity)
     }
+}
+
+extension JobHandle where Parameters: JobParameters, Parameters.Output == Void {
+    /// Waits until a job without an output has succeeded. It throws the errors of ``output(within:)``.
+    public func value(within limit: Duration) async throws { try await output(within: limit) }
 }
 
 extension Array {
@@ -115,12 +131,19 @@ extension Array {
     ///
     /// - Parameter limit: for all jobs together.
     /// - Throws: the error of the first job in the list that has no output. You can still ask each handle.
-    public func values<Parameters: JobWithOutput>(within limit: Duration) async throws -> [Parameters.Output]
-    where Element == JobHandle<Parameters> {
+    public func values<Parameters: JobParameters>(within limit: Duration) async throws -> [Parameters.Output]
+    where Element == JobHandle<Parameters>, Parameters.Output: Decodable {
         let began = ContinuousClock.now
         var values: [Parameters.Output] = []
         for handle in self { values.append(try await handle.value(within: limit - began.duration(to: .now))) }
         return values
+    }
+
+    /// Waits until all jobs have succeeded, if their type has no output.
+    public func values<Parameters: JobParameters>(within limit: Duration) async throws
+    where Element == JobHandle<Parameters>, Parameters.Output == Void {
+        let began = ContinuousClock.now
+        for handle in self { try await handle.output(within: limit - began.duration(to: .now)) }
     }
 }
 

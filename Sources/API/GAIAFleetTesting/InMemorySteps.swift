@@ -341,13 +341,14 @@ package struct InMemorySteps: Sendable {
     // MARK: Between attempts
 
     /// The calls that the attempt waits for and whose children have not run, with the answer of the script if it has one.
-    var openCalls: [(name: String, child: Job, answer: StepAnswer?)] {
+    /// `type` is the job type that this answer is meant for.
+    var openCalls: [(name: String, child: Job, answer: StepAnswer?, type: JobType?)] {
         ordered.compactMap { step in
             guard let child = step.child, step.awaitedBy == token, !step.hasChildRun else { return nil }
             for entry in script where ExactText(entry.name) == ExactText(step.name) {
-                if case .answer(let answer) = entry.content { return (step.name, child, answer) }
+                if case .answer(let answer, let type) = entry.content { return (step.name, child, answer, type) }
             }
-            return (step.name, child, nil)
+            return (step.name, child, nil, nil)
         }
     }
 

@@ -205,6 +205,11 @@ public struct JobRunner: Sendable {
     private func answerCalls(of memory: Shared<InMemorySteps>) async throws {
         let ledger = memory.value.withLock { $0 }
         for call in ledger.openCalls {
+            if let type = call.type, type != call.child.type {
+                throw FleetClientError.invalid(
+                    "the script answers the step '\(call.name)' for \(type), but the handler calls \(call.child.type) there; "
+                        + "correct the step or the type in the script")
+            }
             var end: (after: Duration, answer: StepAnswer?) = (.zero, call.answer)
             if call.answer == nil {
                 let child = try await run(
@@ -307,10 +312,17 @@ public struct JobRun<Parameters: JobParameters>: Sendable {
     }
 }
 
-extension JobRun where Parameters: JobWithOutput {
+extension JobRun where Parameters.Output: Decodable {
     /// The output, decoded as a client decodes it.
     public var value: Parameters.Output {
         get throws { try ResultMessage.decode(try output, of: result.identity) }
+    }
+}
+
+extension JobRun where Parameters.Output == Void {
+    /// Throws unless the job has succeeded, as its handle does.
+    public var value: Void {
+        get throws { _ = try output }
     }
 }
 

@@ -14,7 +14,8 @@ public enum Crashes: Sendable {
 public struct ScriptEntry: Sendable {
     enum Content {
         case signal(payload: String, after: Duration)
-        case answer(StepAnswer)
+        /// Without a type, it fits any call.
+        case answer(StepAnswer, for: JobType?)
         /// Without an output, the step runs again.
         case resolution(output: String?)
         case cancel(after: Duration)
@@ -31,26 +32,47 @@ public struct ScriptEntry: Sendable {
     /// Sends a signal.
     ///
     /// - Parameters:
-    ///   - name: the name of the signal.
+    ///   - signal: the signal that the handler waits for.
     ///   - payload: what the wait returns.
     ///   - time: counted from the start of the job, in skipped time. By default the signal is there before the job starts.
-    public static func signal(_ name: String, _ payload: some Encodable = String?.none, after time: Duration = .zero)
-        throws -> ScriptEntry
-    {
-        let text = try PayloadCoding.encode(payload)
+    public static func signal<Payload: Encodable>(
+        _ signal: JobSignal<Payload>, _ payload: Payload, after time: Duration = .zero
+    ) throws -> ScriptEntry {
+        try entry(forSignal: signal.name, text: PayloadCoding.encode(payload), after: time)
+    }
+
+    /// Sends a signal without a payload.
+    public static func signal(_ signal: JobSignal<Void>, after time: Duration = .zero) throws -> ScriptEntry {
+        try entry(forSignal: signal.name, text: "null", after: time)
+    }
+
+    private static func entry(forSignal name: String, text: String, after time: Duration) throws -> ScriptEntry {
         let signal = try SignalMessage(name, to: JobIdentity(subsystem: "test", key: "test"), payload: RawJSON(text))
         if let flaw = signal.flaw { throw FleetClientError.invalid(flaw) }
         return ScriptEntry(name: name, content: .signal(payload: text, after: time))
     }
 
-    /// Lets the call with this step name return an output. The child does not run.
-    public static func call(_ step: String, returns output: some Encodable) throws -> ScriptEntry {
-        ScriptEntry(name: step, content: .answer(.succeeded(output: try PayloadCoding.encode(output))))
+    /// Lets the call with this step name return an output. The child does not run. The runner throws if the step calls another type.
+    public static func call<Parameters: JobParameters>(
+        _ step: String, _ type: Parameters.Type, returns output: Parameters.Output
+    ) throws -> ScriptEntry where Parameters.Output: Encodable {
+        try call(step, Parameters.type, returns: output)
+    }
+
+    /// Lets the call with this step name succeed, if its type has no output. The child does not run.
+    public static func call<Parameters: JobParameters>(_ step: String, _ type: Parameters.Type) -> ScriptEntry
+    where Parameters.Output == Void {
+        ScriptEntry(name: step, content: .answer(.succeeded(output: "null"), for: Parameters.type))
+    }
+
+    /// Lets a call by the name of a type, such as `file.stat.v1`, return an output. The child does not run.
+    public static func call(_ step: String, _ type: JobType, returns output: some Encodable) throws -> ScriptEntry {
+        ScriptEntry(name: step, content: .answer(.succeeded(output: try PayloadCoding.encode(output)), for: type))
     }
 
     /// Lets the child of the call with this step name fail for good. It does not run.
     public static func call(_ step: String, fails failure: JobFailure) throws -> ScriptEntry {
-        ScriptEntry(name: step, content: .answer(try .child(.discarded, failure)))
+        ScriptEntry(name: step, content: .answer(try .child(.discarded, failure), for: nil))
     }
 
     /// Cancels the job when this much time has been skipped, unless it has ended by then.

@@ -36,8 +36,9 @@ struct Memory: Codable, Sendable {
 
 /// `memory.store.v1`, and the body of `POST /memories`. ``schema`` describes the properties.
 struct StoreParameters: JobParameters {
+    typealias Output = StoreOutput
     static let type: JobType = "memory.store.v1"
-    static let outputSchema = JSONSchema.inferred(from: StoreOutput.self)
+    static let outputSchema = JSONSchema.inferred(from: Output.self)
 
     var user, content: String
     var type, session, source, language: String?
@@ -122,6 +123,7 @@ struct MemoryChange: Codable, Sendable {
 
 /// `memory.search.v1`, and the body of `POST /memories/search`. Lists and contexts use its filters. ``schema`` describes the properties.
 struct SearchParameters: JobParameters {
+    typealias Output = SearchOutput
     enum Mode: String, Codable, Sendable, CaseIterable {
         case text, vector, fused
 
@@ -134,7 +136,7 @@ struct SearchParameters: JobParameters {
     }
 
     static let type: JobType = "memory.search.v1"
-    static let outputSchema = JSONSchema.inferred(from: SearchOutput.self)
+    static let outputSchema = JSONSchema.inferred(from: Output.self)
 
     var user: String
     var query, model: String?

@@ -83,6 +83,7 @@ struct MemorySubsystem: NoticeSource {
 
 /// `memory.embed.v1`. Its memories are the rows of `gaia.memory_pending` with its key, so no text enters the ledger.
 struct EmbedParameters: JobParameters {
+    typealias Output = [String: Int]
     static let type: JobType = "memory.embed.v1"
     static let schema = JSONSchema.object(
         ["model": .string(), "dimensions": .integer()], required: ["model", "dimensions"])

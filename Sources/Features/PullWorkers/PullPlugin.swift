@@ -109,7 +109,8 @@ extension Features {
 
 extension JobDefinition {
     /// A type that pull workers run. The definition only checks payloads.
-    package init<Parameters: JobParameters>(pulled: Parameters.Type, summary: String, retry: RetryPolicy) {
+    package init<Parameters: JobParameters>(pulled: Parameters.Type, summary: String, retry: RetryPolicy)
+    where Parameters.Output == Void {
         self.init(pulled, summary: summary, retry: retry, timeout: .seconds(600)) { (_, _) -> Void in
             throw JobFailure(.permanent, code: "pull-only", message: "only pull workers can run this type")
         }

@@ -107,6 +107,7 @@ package struct LearnerEvent: Codable, Sendable, Equatable {
 
 /// `usability.record.v1`: a batch of events, of any learners and in any order.
 package struct RecordParameters: JobParameters {
+    package typealias Output = RecordOutput
     /// An invalid event must not cost the other events of its batch.
     enum Entry: Codable {
         case event(LearnerEvent)
@@ -135,7 +136,7 @@ package struct RecordParameters: JobParameters {
     }
 
     package static let type: JobType = "usability.record.v1"
-    package static let outputSchema = JSONSchema.inferred(from: RecordOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
     package static let eventsMax = 2_000
     package static let schema = JSONSchema.object(
         ["app": Field.app, "events": .array(of: LearnerEvent.schema, description: "at most \(eventsMax)")],
@@ -185,6 +186,7 @@ package struct RecordOutput: Codable, Sendable, Equatable {
 
 /// `usability.rate.v1`: how satisfied a learner is with a lesson. The output is `{"stored": false}` without consent.
 package struct RateParameters: JobParameters {
+    package typealias Output = [String: Bool]
     package static let type: JobType = "usability.rate.v1"
     package static let outputSchema = JSONSchema.object(["stored": .boolean()], required: ["stored"])
     static let commentLengthMax = 2_000

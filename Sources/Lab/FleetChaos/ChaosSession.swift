@@ -110,7 +110,7 @@ package struct ChaosSession: Sendable {
         }
 
         func signal(_ name: String) async throws -> String {
-            try await wait("signal", name, ["signal": .string(Pipeline.signalName)])
+            try await wait("signal", name, ["signal": .string(Pipeline.go.name)])
         }
 
         func call(_ name: String, _ work: StepsWork, key: String) async throws -> String {

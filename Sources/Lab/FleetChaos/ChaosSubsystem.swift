@@ -130,7 +130,7 @@ package struct ChaosSubsystem: Sendable {
         func sleep(_ name: String, for time: Duration) async throws { try await context.sleep(name, for: time) }
 
         func signal(_ name: String) async throws -> String {
-            try await context.signal(Pipeline.signalName, as: String.self, step: name)
+            try await context.signal(Pipeline.go, step: name)
         }
 
         func call(_ name: String, _ work: StepsWork, key: String) async throws -> String {

@@ -31,7 +31,7 @@ struct Pipeline: Sendable {
 
     /// The keys and payloads of the signals, in the order in which they are sent. All have the same name.
     static let signals = ["first", "second"]
-    static let signalName = "go"
+    static let go = JobSignal<String>("go")
     /// The step that must not be repeated.
     static let charge = "charge"
     /// The step with an undo.
@@ -126,7 +126,7 @@ protocol StepWorker {
     func call(_ name: String, _ work: StepsWork, key: String) async throws -> String
 }
 
-struct StepsWork: JobWithOutput {
+struct StepsWork: JobParameters {
     typealias Output = String
     static let type: JobType = "chaos.steps.v1"
     static let pulledType: JobType = "pulled.steps.v1"

@@ -112,7 +112,7 @@ final class PipelineOperator: Sendable {
             try await store.pool.execute(
                 Self.signal,
                 [
-                    .text("\(pipeline.identity(.order))"), .text(Pipeline.signalName),
+                    .text("\(pipeline.identity(.order))"), .text(Pipeline.go.name),
                     .textArray(signals.flatMap { [$0, $0] }),
                 ])
             confirmed.signals = signals.count

@@ -287,6 +287,7 @@ struct Workload: Sendable {
 // MARK: - Parameters
 
 struct EffectWork: JobParameters {
+    typealias Output = Int
     static let type: JobType = "chaos.effect.v1"
     let ms, failures: Int
     let nonce: String
@@ -302,6 +303,7 @@ struct ParentWork: JobParameters {
 }
 
 struct LockWork: JobParameters {
+    typealias Output = Int64
     static let type: JobType = "chaos.lock.v1"
     let ms: Int
     let lock, nonce: String

@@ -25,10 +25,11 @@ enum ExampleService {
 
 /// What a producer sends.
 struct Greet: JobParameters {
+    typealias Output = Greeting
     static let type: JobType = "hello.greet.v1"
     static let schema = JSONSchema.object(
         ["name": .string(description: "the person to greet", lengthMax: 100)], required: ["name"])
-    static let outputSchema = JSONSchema.inferred(from: Greeting.self)
+    static let outputSchema = JSONSchema.inferred(from: Output.self)
 
     var name: String
 

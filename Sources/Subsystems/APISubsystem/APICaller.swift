@@ -104,7 +104,7 @@ struct APICaller: Sendable {
     /// The failure of a redirect whose original request was executed, and so must not be repeated.
     private static func failureOfNext(_ error: any Error) -> any Error {
         // The job was cancelled or has lost its claim, so the error of its cancelled call does not matter.
-        if Task.isCancelled || error is CancellationError || error is ClaimLost { return error }
+        if Task.isCancelled || error.isCancellation { return error }
         let failure = JobFailure(error)
         switch failure.kind {
         case .permanent, .unsafe: return failure

@@ -6,8 +6,9 @@ import TextEncodings
 
 /// The parameters of `api.request.v1`.
 package struct RequestParameters: JobParameters {
+    package typealias Output = RequestOutput
     package static let type: JobType = "api.request.v1"
-    package static let outputSchema = JSONSchema.inferred(from: RequestOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
 
     /// Where the body of the response goes.
     package enum Destination: String, Codable, Sendable, CaseIterable {

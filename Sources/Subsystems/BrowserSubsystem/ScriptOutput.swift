@@ -29,7 +29,7 @@ struct StepOutcome: Codable, Sendable {
 }
 
 /// The output of `browser.script.v1`.
-struct ScriptOutput: Codable, Sendable {
+package struct ScriptOutput: Codable, Sendable {
     var finalURL: String?
     var title: String?
     var report = PageReport()

@@ -3,8 +3,9 @@ import SubsystemKit
 
 /// The parameters of `browser.script.v1`.
 package struct ScriptParameters: JobParameters {
+    package typealias Output = ScriptOutput
     package static let type: JobType = "browser.script.v1"
-    package static let outputSchema = JSONSchema.inferred(from: ScriptOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
 
     /// What to do if an attempt is interrupted or fails.
     package enum Retry: String, Codable, Sendable, CaseIterable {

@@ -4,8 +4,9 @@ import SubsystemKit
 
 /// The parameters of `browser.visit.v1`.
 package struct VisitParameters: JobParameters {
+    package typealias Output = VisitOutput
     package static let type: JobType = "browser.visit.v1"
-    package static let outputSchema = JSONSchema.inferred(from: VisitOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
 
     /// When a page counts as loaded.
     package enum WaitCondition: String, Codable, Sendable, CaseIterable {

@@ -5,8 +5,9 @@ import SubsystemKit
 
 /// The parameters of `file.append.v1`.
 package struct AppendParameters: FileJob {
+    package typealias Output = AppendOutput
     package static let type: JobType = "file.append.v1"
-    package static let outputSchema = JSONSchema.inferred(from: AppendOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
     static let summary = "appends to a file, once per key"
 
     package var path: String

@@ -5,8 +5,9 @@ import SubsystemKit
 
 /// The parameters of `file.copy.v1`.
 package struct CopyParameters: FileJob {
+    package typealias Output = CopyOutput
     package static let type: JobType = "file.copy.v1"
-    package static let outputSchema = JSONSchema.inferred(from: CopyOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
     static let summary = "copies a file or a directory; each file appears complete or not at all"
 
     package var from: String

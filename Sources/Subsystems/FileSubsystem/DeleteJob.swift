@@ -5,8 +5,9 @@ import SubsystemKit
 
 /// The parameters of `file.delete.v1`.
 package struct DeleteParameters: FileJob {
+    package typealias Output = DeleteOutput
     package static let type: JobType = "file.delete.v1"
-    package static let outputSchema = JSONSchema.inferred(from: DeleteOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
     static let summary = "deletes a file or a directory"
 
     /// What happens if the path does not exist.

@@ -5,8 +5,7 @@ import SubsystemKit
 import TextEncodings
 
 /// The parameters of a file job, and how to run it.
-protocol FileJob: JobParameters {
-    associatedtype Output: Encodable & Sendable
+protocol FileJob: JobParameters where Output: Encodable {
     /// One line about the job type, for `gaia types`.
     static var summary: String { get }
     func run(_ files: FileAccess, _ context: JobContext) async throws -> Output

@@ -6,8 +6,9 @@ import SubsystemKit
 
 /// The parameters of `file.hash.v1`.
 package struct HashParameters: FileJob {
+    package typealias Output = HashOutput
     package static let type: JobType = "file.hash.v1"
-    package static let outputSchema = JSONSchema.inferred(from: HashOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
     static let summary = "computes the checksum of a file"
 
     package var path: String

@@ -5,8 +5,9 @@ import SubsystemKit
 
 /// The parameters of `file.list.v1`.
 package struct ListParameters: FileJob {
+    package typealias Output = ListOutput
     package static let type: JobType = "file.list.v1"
-    package static let outputSchema = JSONSchema.inferred(from: ListOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
     static let summary = "lists a directory, by pattern and depth, in pages"
 
     package var path: String

@@ -5,8 +5,9 @@ import SubsystemKit
 
 /// The parameters of `file.move.v1`.
 package struct MoveParameters: FileJob {
+    package typealias Output = MoveOutput
     package static let type: JobType = "file.move.v1"
-    package static let outputSchema = JSONSchema.inferred(from: MoveOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
     static let summary = "moves or renames a file"
 
     package var from: String

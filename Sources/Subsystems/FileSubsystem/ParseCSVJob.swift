@@ -3,6 +3,7 @@ import SubsystemKit
 
 /// The parameters of `file.parse-csv.v1`.
 package struct ParseCSVParameters: PagedJob {
+    package typealias Output = ParseCSVOutput
     package static let type: JobType = "file.parse-csv.v1"
     package static let outputSchema = ParseCSVOutput.schema
     static let summary = "reads the rows of a CSV file, in pages"

@@ -4,6 +4,7 @@ import SubsystemKit
 
 /// The parameters of `file.parse-json.v1`.
 package struct ParseJSONParameters: PagedJob {
+    package typealias Output = ParseJSONOutput
     package static let type: JobType = "file.parse-json.v1"
     package static let outputSchema = ParseJSONOutput.schema
     static let summary = "reads the value at a JSON pointer; reads a large array or the lines of NDJSON in pages"

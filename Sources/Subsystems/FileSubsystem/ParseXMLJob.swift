@@ -4,8 +4,9 @@ import SubsystemKit
 
 /// The parameters of `file.parse-xml.v1`.
 package struct ParseXMLParameters: FileJob {
+    package typealias Output = ParseXMLOutput
     package static let type: JobType = "file.parse-xml.v1"
-    package static let outputSchema = JSONSchema.inferred(from: ParseXMLOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
     static let summary = "finds what an XPath matches in an XML document"
 
     package var path: String

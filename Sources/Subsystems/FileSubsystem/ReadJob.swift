@@ -7,8 +7,9 @@ import TextEncodings
 
 /// The parameters of `file.read.v1`.
 package struct ReadParameters: FileJob {
+    package typealias Output = ReadOutput
     package static let type: JobType = "file.read.v1"
-    package static let outputSchema = JSONSchema.inferred(from: ReadOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
     static let summary = "reads a file, or a part of it, as text or in Base64"
 
     package var path: String

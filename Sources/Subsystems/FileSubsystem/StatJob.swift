@@ -5,8 +5,9 @@ import SubsystemKit
 
 /// The parameters of `file.stat.v1`.
 package struct StatParameters: FileJob {
+    package typealias Output = StatOutput
     package static let type: JobType = "file.stat.v1"
-    package static let outputSchema = JSONSchema.inferred(from: StatOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
     static let summary = "returns type, size, time and permissions of a file or directory"
 
     package var path: String

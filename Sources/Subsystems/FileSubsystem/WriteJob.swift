@@ -8,8 +8,9 @@ import TextEncodings
 
 /// The parameters of `file.write.v1`.
 package struct WriteParameters: FileJob {
+    package typealias Output = WriteOutput
     package static let type: JobType = "file.write.v1"
-    package static let outputSchema = JSONSchema.inferred(from: WriteOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
     static let summary = "writes a file; it appears complete or not at all"
 
     package var path: String

@@ -123,7 +123,7 @@ package final class CredentialStore: Subsystem {
             let secret = try await threads.run { [read] in try read(credential.source) }
             try credential.check(secret: secret)
             return secret
-        } catch let error where !(error is CancellationError) {
+        } catch let error where !error.isCancellation {
             // The file can be in the middle of a change.
             throw JobFailure(
                 .transient, code: "credential.unreadable",

@@ -7,8 +7,9 @@ import SubsystemKit
 
 /// The parameters of `process.run.v1` and `process.run-once.v1`.
 package struct RunParameters: JobParameters {
+    package typealias Output = RunOutput
     package static let type: JobType = "process.run.v1"
-    package static let outputSchema = JSONSchema.inferred(from: RunOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
     /// For programs that must not be run again after an interruption.
     package static let onceType: JobType = "process.run-once.v1"
 

@@ -8,7 +8,7 @@ import TestSupport
 import Testing
 
 /// ``Work`` with its output.
-private struct Typed<Output: Decodable & Sendable>: JobWithOutput {
+private struct Typed<Output: Decodable & Sendable>: JobParameters {
     static var type: JobType { Work.type }
     var text: String
 }
@@ -76,19 +76,23 @@ struct ClientTests {
 
     @Test("With only a producer's permissions, it sends signals, also before their job")
     func signals() async throws {
+        let name = JobSignal<String>("name")
         let definition = Work.definition(recorder) { _, context in
-            let name = try await context.signal("name", as: String.self)
-            return name + (try await context.signal("go", as: RawJSON.self).text)
+            let person = try await context.signal(name)
+            return person + (try await context.signal(JobSignal<RawJSON>("go")).text)
         }
         try await TestFleet.use(dispatchers: 1, definitions: [definition]) { fleet in
             try await RestrictedUsers.use(fleet.place, subsystems: ["test"]) { users in
                 try await client(try users.amqp(.producer)).withConnection { client in
-                    for _ in 1...2 { try await client.handle(identity("k")).signal("name", payload: "ada ") }
+                    for _ in 1...2 { try await client.handle(identity("k")).signal(name, "ada ") }
                     let handle = try await client.send(work(""), key: "k")
-                    try await handle.signal("go")
+                    try await handle.signal(JobSignal<Void>("go"))
                     #expect(try await handle.value(within: testTimeout).text == "ada null")
-                    guard case .rejected(_, "job_ended", _)? = try await thrown({ try await handle.signal("late") }),
-                        case .invalid? = try await thrown({ try await handle.signal("a/b") })
+                    guard
+                        case .rejected(_, "job_ended", _)? = try await thrown({
+                            try await handle.signal(JobSignal<Void>("late"))
+                        }),
+                        case .invalid? = try await thrown({ try await handle.signal(JobSignal<Void>("a/b")) })
                     else { throw WaitTimeout("the signals were not refused") }
                 }
             }

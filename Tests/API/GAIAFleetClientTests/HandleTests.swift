@@ -15,7 +15,7 @@ struct HandleTests {
     private var definition: JobDefinition {
         Work.definition(recorder) { work, context in
             if work.text == "fail" { throw JobFailure(.permanent, code: "broken", message: "it is broken") }
-            return work.text == "wait" ? try await context.signal("go", as: String.self) : work.text
+            return work.text == "wait" ? try await context.signal(JobSignal<String>("go")) : work.text
         }
     }
 
@@ -68,7 +68,7 @@ struct HandleTests {
 
         // The handle must not keep the result from before the retry.
         try await sent.retry(payload: Work("wait"))
-        try await client.handle(sent.identity).signal("go", payload: "done")
+        try await client.handle(sent.identity).signal(JobSignal<String>("go"), "done")
         #expect(try await sent.output(within: testTimeout)["text"]?.string == "done")
 
         let later = try await client.send(Work(), key: "later", options: JobOptions(delay: .seconds(86_400)))

@@ -7,22 +7,23 @@ import Synchronization
 import TestSupport
 import Testing
 
-private struct Order: JobWithOutput {
+private struct Order: JobParameters {
     typealias Output = String
     static let type: JobType = "test.order.v1"
+    static let approved = JobSignal<String>("approved")
     /// How many days it waits for its approval.
     var days: Int? = 3
 
     static let definition = JobDefinition(Order.self) { (order, context) -> String in
         let stock = try await context.step("reserve") { "stock" }
         let payment = try await context.step("charge", isRepeatable: false) { "paid" }
-        let approver = try await context.signal("approved", as: String.self, within: order.days.map(Duration.days))
+        let approver = try await context.signal(Order.approved, within: order.days.map(Duration.days))
         try await context.sleep("cool-off", for: .hours(24))
         return try await [stock, payment, approver, context.call("ship", Ship())].joined(separator: " ")
     }
 }
 
-private struct Ship: JobWithOutput {
+private struct Ship: JobParameters {
     typealias Output = String
     static let type: JobType = "test.ship.v1"
 
@@ -43,7 +44,7 @@ struct StepKitTests {
                 try await Task.sleep(for: .seconds(600))
                 try await context.step("ask") {}
             }()
-            return try await context.signal("answer", as: String.self)
+            return try await context.signal(JobSignal<String>("answer"))
         }
         let result = try await JobRunner([definition]).run(Order())
         #expect(result.state == .discarded && result.failure?.code == "step.invalid")
@@ -61,7 +62,8 @@ struct StepKitTests {
             ]
             return "\(try await context.call("stat", "file.stat.v1", payload, as: Stat.self).bytes)"
         }
-        let run = try await JobRunner([definition]).run(Order(), script: [try .call("stat", returns: ["bytes": 7])])
+        let run = try await JobRunner([definition]).run(
+            Order(), script: [try .call("stat", "file.stat.v1", returns: ["bytes": 7])])
         #expect(try run.value == "7")
         let child = try #require(run.steps.first?.child)
         #expect(child.type == "file.stat.v1")
@@ -75,7 +77,7 @@ struct StepKitTests {
         "A job runs through its steps, waits and child without taking time", arguments: [Crashes.never, .afterEachStep])
     func wholeJob(crashes: Crashes) async throws {
         let run = try await runner.run(
-            Order(), crashes: crashes, script: [.signal("approved", "ada", after: .hours(2))])
+            Order(), crashes: crashes, script: [.signal(Order.approved, "ada", after: .hours(2))])
         #expect(try run.value == "stock paid ada call/test/test/ship")
         #expect(run.steps.map(\.name) == ["reserve", "charge", "approved", "cool-off", "ship"])
         #expect(run.steps.map(\.runs) == [1, 1, 0, 0, 0])
@@ -101,7 +103,7 @@ struct StepKitTests {
         let stopped = try await runner.run(Order(), crashes: .beforeEachRecord)
         #expect(stopped.state == .indeterminate && stopped.failure?.code == "step.indeterminate")
         #expect(stopped.steps.map(\.runs) == [2, 1] && stopped.steps.map(\.state) == [.succeeded, .started])
-        let rest: [ScriptEntry] = try [.signal("approved", "ada"), .call("ship", returns: "A-1")]
+        let rest: [ScriptEntry] = try [.signal(Order.approved, "ada"), .call("ship", Ship.self, returns: "A-1")]
         let resolved = try await runner.run(
             Order(), crashes: .beforeEachRecord, script: rest + [.resolve("charge", as: "found")])
         #expect(try resolved.value == "stock found ada A-1" && resolved.steps[1].runs == 1)
@@ -111,7 +113,7 @@ struct StepKitTests {
 
     @Test("A wait times out, ends at the deadline, or ends the test if nothing can end it")
     func waits() async throws {
-        let late = try await runner.run(Order(), script: [.signal("approved", "ada", after: .days(4))])
+        let late = try await runner.run(Order(), script: [.signal(Order.approved, "ada", after: .days(4))])
         #expect(late.failure?.code == "signal.timed-out" && late.skippedTime == .days(3))
         let limited = try await runner.run(Order(days: nil), options: JobOptions(deadline: .days(1)))
         #expect(limited.state == .discarded && limited.failure?.code == "deadline")
@@ -123,7 +125,7 @@ struct StepKitTests {
 
     @Test("A call fails as the script says, and needs an answer or a definition")
     func calls() async throws {
-        let (alone, approved) = (JobRunner([Order.definition]), try ScriptEntry.signal("approved", "ada"))
+        let (alone, approved) = (JobRunner([Order.definition]), try ScriptEntry.signal(Order.approved, "ada"))
         let failure = JobFailure(.permanent, code: "no-truck", message: "none is left")
         let run = try await alone.run(Order(), script: [approved, .call("ship", fails: failure)])
         #expect(run.failure?.code == "call.failed" && run.failure?.message.contains("no-truck") == true)
@@ -174,7 +176,7 @@ struct StepKitTests {
             try await began.pass()
             _ = try await fleet.store.signal(SignalMessage("go", to: job.identity, payload: RawJSON("7")))
             let (ledger, claim) = (StepStore(fleet.store), ClaimID(job.identity, token: 1))
-            var memory = InMemorySteps(job, isRepeatable: isRepeatable, script: [try .signal("go", 7)])
+            var memory = InMemorySteps(job, isRepeatable: isRepeatable, script: [try .signal(JobSignal<Int>("go"), 7)])
             for (index, (name, write)) in writes.enumerated() {
                 let isEqual =
                     try await ledger.write(write, step: name, of: claim) == memory.write(write, step: name, token: 1)

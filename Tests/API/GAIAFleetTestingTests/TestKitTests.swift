@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 /// A job that behaves as its name says.
-private struct Script: JobWithOutput {
+private struct Script: JobParameters {
     typealias Output = String
     static let type: JobType = "test.script.v1"
     var name: String
@@ -193,7 +193,7 @@ struct TestKitTests {
 
     @Test("A recorder runs upstream jobs first, and does not run a job that would be blocked or wait")
     func recordedWorkflow() async throws {
-        let joining = JobDefinition(Work.self) { (_, context) -> [String] in
+        let joining = JobDefinition(Returning<Work, [String]>.self) { (_, context) -> [String] in
             var ends: [String] = []
             try await context.forEachUpstream { ends.append($0.output?.string ?? "\($0.job.key) failed") }
             return ends
@@ -218,7 +218,7 @@ struct TestKitTests {
 
     @Test("A recorded clean-up job runs behind a blocked job and reads the failure; on_failure needs one")
     func recordedCleanup() async throws {
-        let reading = JobDefinition(Work.self) { (_, context) -> [String] in
+        let reading = JobDefinition(Returning<Work, [String]>.self) { (_, context) -> [String] in
             try await context.upstreamFailures().map(\.job.key)
         }
         let client = JobRecorder(runner: JobRunner([Script.definition(), reading])).client
@@ -235,11 +235,6 @@ struct TestKitTests {
         await #expect(throws: (any Error).self) { try await alarm.output(within: testTimeout) }
         let tidy = try await send("tidy", after: Upstream("test/alarm", always: true))
         #expect(try await tidy.output(within: testTimeout).text == "[]")
-    }
-
-    @Test("A handler that returns another type than the job's output stops the program")
-    func wrongOutput() async {
-        await #expect(processExitsWith: .failure) { _ = JobDefinition(Script.self) { (_, _) -> Int in 1 } }
     }
 
     @Test("A handler in a runner reads the results of upstream jobs")

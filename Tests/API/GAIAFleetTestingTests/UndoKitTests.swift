@@ -1,12 +1,12 @@
 import GAIAFleetTesting
 import Testing
 
-private struct Trip: JobWithOutput {
+private struct Trip: JobParameters {
     typealias Output = String
     static let type: JobType = "test.trip.v1"
 }
 
-private struct Book: JobWithOutput {
+private struct Book: JobParameters {
     typealias Output = String
     static let type: JobType = "test.book.v1"
     var hours = 0
@@ -129,14 +129,14 @@ struct UndoKitTests {
     func first(days: Int, crashes: Crashes) async throws {
         let run = try await Self.runner { context in
             let answer = try await context.first(
-                "answer", { try await context.signal("vote", as: String.self) },
+                "answer", { try await context.signal(JobSignal<String>("vote")) },
                 {
                     try await context.sleep("patience", for: .days(3))
-                    return "late " + (try await context.signal("vote", as: String.self, step: "late-vote"))
+                    return "late " + (try await context.signal(JobSignal<String>("vote"), step: "late-vote"))
                 })
             try await context.sleep("pause", for: .days(9))
             return answer
-        }.run(Trip(), crashes: crashes, script: [.signal("vote", "yes", after: .days(days))])
+        }.run(Trip(), crashes: crashes, script: [.signal(JobSignal<String>("vote"), "yes", after: .days(days))])
         #expect(try run.value == (days < 3 ? "yes" : "late yes") && run.skippedTime == .days(days + 9))
     }
 
@@ -157,13 +157,13 @@ struct UndoKitTests {
             } undo: { _ in
                 _ = unused()
             }
-            return try await context.signal("approved", as: String.self)
+            return try await context.signal(JobSignal<String>("approved"))
         }
         #expect(try await fitting.replay(record) == "approved")
         let broken: [(String, @Sendable (JobContext) async throws -> String)] = [
             ("step.skipped", { try await $0.step("pay") { unused() } }),
             ("step.undecodable", { "\(try await $0.step("charge") { 1 })" }),
-            ("is a signal now", { try await $0.signal("charge", as: String.self) }),
+            ("is a signal now", { try await $0.signal(JobSignal<String>("charge")) }),
             ("misses the undo of 'charge'", { try await $0.step("charge") { unused() } }),
         ]
         for (text, handler) in broken {

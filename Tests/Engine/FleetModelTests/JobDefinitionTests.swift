@@ -3,6 +3,7 @@ import FoundationEssentials
 import Testing
 
 private struct Meal: JobParameters, Equatable {
+    typealias Output = [String]
     static let type: JobType = "kitchen.cook.v1"
     struct Dish: Codable, Sendable, Equatable {
         var name: String

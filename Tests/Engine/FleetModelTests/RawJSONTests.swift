@@ -1,5 +1,6 @@
 import FleetModel
 import Foundation
+import TestSupport
 import Testing
 
 private struct Message: JobParameters {
@@ -13,11 +14,13 @@ private struct Message: JobParameters {
 }
 
 private struct Times: JobParameters {
+    typealias Output = Bool
     static let type: JobType = "clock.set.v1"
     var at: Date
 }
 
 private struct Values: JobParameters, Equatable {
+    typealias Output = Bool
     static let type: JobType = "all.kinds.v1"
     enum Colour: String, Codable { case red }
     enum Shape: Codable, Equatable { case circle(radius: Int) }
@@ -36,9 +39,7 @@ private let context = JobContext(type: "a.b.v1", key: "k", attempt: 1, token: 1,
 
 /// Runs a handler that returns its parameters.
 private func echo<Parameters: JobParameters>(_: Parameters.Type, _ payload: String) async throws -> String {
-    let definition = JobDefinition(Parameters.self) { (parameters: Parameters, _: JobContext) -> Parameters in
-        parameters
-    }
+    let definition = JobDefinition(Returning<Parameters, Parameters>.self) { job, _ in job.base }
     return try await definition.prepare(Array(payload.utf8))(context)
 }
 
@@ -159,9 +160,7 @@ struct PayloadTypeTests {
 
     @Test("Times are converted correctly")
     func instant() async throws {
-        let definition = JobDefinition(Times.self) { (times: Times, _: JobContext) -> Double in
-            times.at.timeIntervalSince1970
-        }
+        let definition = JobDefinition(Returning<Times, Double>.self) { job, _ in job.base.at.timeIntervalSince1970 }
         let payload = Array(#"{"at":"2026-12-18T18:35:20+01:00"}"#.utf8)
         #expect(try await definition.prepare(payload)(context) == "1797615320")
     }

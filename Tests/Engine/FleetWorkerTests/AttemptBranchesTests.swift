@@ -15,7 +15,7 @@ struct AttemptBranchesTests {
         let script = ScriptedSteps()
         let outcome = try await script.run { context in
             try await context.all(
-                "ask", { try await context.signal("answer", as: Int.self) },
+                "ask", { try await context.signal(JobSignal<Int>("answer")) },
                 {
                     try await script.log.wait(for: "the wait") { !$0.isEmpty }
                     for _ in 0..<100 { await Task.yield() }
@@ -154,7 +154,7 @@ struct AttemptBranchesTests {
                 while !Task.isCancelled { await Task.yield() }
                 return try await context.step("request") { 1 }
             }()
-            let answer = try await context.signal("answer", as: Int.self)
+            let answer = try await context.signal(JobSignal<Int>("answer"))
             return try await answer + request
         }
         #expect(outcome == "permanent step.invalid")
@@ -170,7 +170,7 @@ struct AttemptBranchesTests {
                 }
             }
             try await steps("a")
-            do { return try await context.signal("answer", as: Int.self) } catch { try await steps("b") }
+            do { return try await context.signal(JobSignal<Int>("answer")) } catch { try await steps("b") }
             return 0
         }
         #expect(outcome == "suspended" && script.log.value.count == 11)

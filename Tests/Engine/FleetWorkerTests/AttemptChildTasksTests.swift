@@ -34,7 +34,7 @@ struct AttemptChildTasksTests {
 
     private static func waitBesideRequest(_ context: JobContext) async throws -> Int {
         async let _: Void = request(context)
-        return try await context.signal("answer", as: Int.self)
+        return try await context.signal(JobSignal<Int>("answer"))
     }
 
     @Test("A wait that would drop a child task is refused", arguments: 0..<7, [false, true])
@@ -46,21 +46,21 @@ struct AttemptChildTasksTests {
             { context in
                 try await context.first(
                     "g", { try await Self.waitBesideRequest(context) },
-                    { try await context.signal("other", as: Int.self) })
+                    { try await context.signal(JobSignal<Int>("other")) })
             },
             { context in
                 async let _: Void = Self.request(context)
-                return try await context.all("g", { try await context.signal("answer", as: Int.self) }, { 1 }).0
+                return try await context.all("g", { try await context.signal(JobSignal<Int>("answer")) }, { 1 }).0
             },
             { context in
                 try await withThrowingTaskGroup(of: Void.self) { group in
                     group.addTask { try await Self.request(context) }
-                    return try await context.signal("answer", as: Int.self)
+                    return try await context.signal(JobSignal<Int>("answer"))
                 }
             },
             { context in
                 async let _: Void = Mailer().sendLater()
-                return try await context.signal("answer", as: Int.self)
+                return try await context.signal(JobSignal<Int>("answer"))
             },
         ]
         for _ in 0..<20 {
@@ -78,12 +78,12 @@ struct AttemptChildTasksTests {
                 await withDiscardingTaskGroup { group in
                     for _ in 0..<10 { group.addTask { await mailer.touch() } }
                 }
-                return try await context.signal("answer", as: Int.self)
+                return try await context.signal(JobSignal<Int>("answer"))
             },
             { context in
                 async let before: Void = mailer.touch()
                 await before
-                do { return try await context.signal("answer", as: Int.self) } catch {
+                do { return try await context.signal(JobSignal<Int>("answer")) } catch {
                     async let after: Void = Task.sleep(for: .milliseconds(1))
                     await mailer.touch()
                     try await after
@@ -92,13 +92,13 @@ struct AttemptChildTasksTests {
             },
             { context in
                 async let step = context.step("ask") { 1 }
-                return try await context.signal("answer", as: Int.self) + step
+                return try await context.signal(JobSignal<Int>("answer")) + step
             },
             { context in
                 try await context.all("g", 0..<5) { index in
                     async let step = context.step("s\(index)", isRepeatable: false) { 1 }
                     _ = try await step
-                    return try await context.signal("answer\(index)", as: Int.self)
+                    return try await context.signal(JobSignal<Int>("answer\(index)"))
                 }.count
             },
         ]

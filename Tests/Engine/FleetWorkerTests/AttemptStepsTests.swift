@@ -52,7 +52,7 @@ struct AttemptStepsTests {
         #expect(script.log.value == [])
         let outcome = try await script.run { context in
             let (c, b) = try await context.all(
-                "both", { try await context.signal("vote", as: Int.self, step: "c") },
+                "both", { try await context.signal(JobSignal<Int>("vote"), step: "c") },
                 { try await context.call("b", Ship()) })
             let a = try await context.step("a", isRepeatable: false) { 100 }
             return a + b + c
@@ -118,7 +118,7 @@ struct AttemptStepsTests {
             ("permanent step.invalid", { Int(try await $0.step("nan") { Double.nan }) }),
             ("permanent step.invalid", { try await $0.call("bad", Ship()) { $0.attemptsMax = 0 } }),
             ("permanent step.invalid", { job in try await job.step("outer") { try await job.call("inner", Ship()) } }),
-            ("permanent signal.timed-out", { try await $0.signal("late", as: Int.self) }),
+            ("permanent signal.timed-out", { try await $0.signal(JobSignal<Int>("late")) }),
             ("permanent call.failed", { try await $0.call("child", Ship()) }),
             ("throttled claim.lost", { try await $0.step("stale") { 1 } }),
         ]
@@ -291,7 +291,7 @@ struct AttemptStepsTests {
     @Test("An unsafe failure wins over a suspension")
     func unsafeFailure() async throws {
         let outcome = try await ScriptedSteps().run { context in
-            do { return try await context.signal("a", as: Int.self) } catch {
+            do { return try await context.signal(JobSignal<Int>("a")) } catch {
                 throw JobFailure(.unsafe, code: "unknown", message: "")
             }
         }

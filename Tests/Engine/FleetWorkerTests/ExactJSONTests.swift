@@ -6,6 +6,7 @@ import Testing
 @Suite("Exact JSON", .timeLimit(.minutes(30)))
 struct ExactJSONTests {
     private struct Yield: JobParameters {
+        typealias Output = RawJSON
         static let type: JobType = "test.yield.v1"
         var value: RawJSON
     }

@@ -9,6 +9,7 @@ import Testing
 struct PauseTests {
     /// A second type of the same subsystem.
     private struct Other: JobParameters {
+        typealias Output = String
         static let type: JobType = "test.other.v1"
         var text: String
     }

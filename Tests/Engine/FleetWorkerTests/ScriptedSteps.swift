@@ -4,7 +4,7 @@ import Synchronization
 
 /// A ledger for one attempt. It notes each request, and answers it as the real one answers a new step.
 final class ScriptedSteps: StepLedger {
-    struct Ship: JobWithOutput {
+    struct Ship: JobParameters {
         typealias Output = Int
         static let type: JobType = "shop.ship.v1"
         var count = 1

@@ -7,11 +7,12 @@ import TestSupport
 import Testing
 
 private struct Order: JobParameters {
+    typealias Output = Bool
     static let type: JobType = "test.order.v1"
     var postcode = "wrong"
 }
 
-private struct Booking: JobWithOutput {
+private struct Booking: JobParameters {
     typealias Output = String
     static let type: JobType = "test.booking.v1"
     var what: String
@@ -89,7 +90,7 @@ struct StepEndingTests {
     private static let booking = JobDefinition(Booking.self) {
         (booking: Booking, context: JobContext) async throws -> String in
         if booking.what == "wrong" { throw StepEndingTests.refused }
-        if booking.what == "hotel" { _ = try await context.signal("free", as: Bool.self) }
+        if booking.what == "hotel" { _ = try await context.signal(JobSignal<Bool>("free")) }
         return booking.what
     }
 
@@ -130,7 +131,7 @@ struct StepEndingTests {
             } catch StepError.failed(let step, _, _) {
                 effects.add("caught \(step)")
             }
-            _ = try await context.signal("go", as: Bool.self)
+            _ = try await context.signal(JobSignal<Bool>("go"))
         }
         try await TestFleet.use(dispatchers: 1, definitions: [order]) { fleet in
             try await fleet.enqueueOrder()
@@ -174,7 +175,7 @@ struct StepEndingTests {
         let (isCancel, waits) = (moment.hasPrefix("cancel"), moment.hasSuffix("wait"))
         let order = Self.order { _, context in
             try await effects.charge(context)
-            if waits { _ = try await context.signal("approved", as: Bool.self) }
+            if waits { _ = try await context.signal(JobSignal<Bool>("approved")) }
             let _: Bool = try await context.step("pack") { () async throws -> Bool in
                 isInStep.open()
                 try await never.pass()
@@ -248,7 +249,7 @@ struct StepEndingTests {
         let (effects, slow) = (Effects(), Gate())
         let order = Self.order { _, context in
             let _: (Bool, Bool) = try await context.all(
-                "approval", { () async throws -> Bool in try await context.signal("approved", as: Bool.self) },
+                "approval", { () async throws -> Bool in try await context.signal(JobSignal<Bool>("approved")) },
                 { () async throws -> Bool in
                     try await slow.pass()
                     try await effects.step("ask", context)
@@ -291,7 +292,7 @@ struct StepEndingTests {
         func release(_ name: String, formerly: String? = nil) -> JobDefinition {
             Self.order { _, context in
                 try await effects.charge(context, as: name, formerly: formerly)
-                _ = try await context.signal("approved", as: Bool.self)
+                _ = try await context.signal(JobSignal<Bool>("approved"))
             }
         }
         try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
@@ -317,7 +318,7 @@ struct StepEndingTests {
         func release(waits: Bool) -> JobDefinition {
             Self.order { _, context in
                 try await effects.charge(context)
-                if waits { _ = try await context.signal("approved", as: Bool.self) }
+                if waits { _ = try await context.signal(JobSignal<Bool>("approved")) }
                 try await effects.step("ship", context)
             }
         }

@@ -11,13 +11,15 @@ import Testing
 @Suite("Steps and waits, with Swift workers", .timeLimit(.minutes(30)))
 struct StepWorkerTests {
     private struct Order: JobParameters {
+        typealias Output = String
         static let type: JobType = "test.order.v1"
+        static let approved = JobSignal<Approval>("approved")
         var price = 5
     }
 
     private struct Approval: Codable { var by: String }
 
-    private struct Ship: JobWithOutput {
+    private struct Ship: JobParameters {
         typealias Output = String
         static let type: JobType = "test.ship.v1"
         var text: String
@@ -56,7 +58,8 @@ struct StepWorkerTests {
         let ship = JobDefinition(Ship.self) { (_: Ship, _: JobContext) -> String in
             String(repeating: "x", count: 1_999_998)
         }
-        let order = JobDefinition(Order.self) { (order: Order, context: JobContext) async throws -> Bool in
+        let order = JobDefinition(Returning<Order, Bool>.self) { (job, context) async throws -> Bool in
+            let order = job.base
             let text: String = try await context.step("ask", isRepeatable: context.key != "once") { () -> String in
                 String(repeating: "x", count: order.price)
             }
@@ -83,7 +86,7 @@ struct StepWorkerTests {
         let bank = Bank()
         let order = JobDefinition(Order.self) { order, context in
             let payment = try await context.step("charge", isRepeatable: false) { try await bank.charge(order) }
-            let approval = try await context.signal("approved", as: Approval.self, within: .days(3))
+            let approval = try await context.signal(Order.approved, within: .days(3))
             try await context.sleep("cool-off", for: .hours(24))
             return try await context.call("ship", Ship(order, payment, approval))
         }
@@ -136,7 +139,7 @@ struct StepWorkerTests {
     func groupAndPause() async throws {
         let recorder = Recorder()
         let waiting = Work.definition(recorder) { work, context in
-            work.text == "wait" ? try await context.signal("go", as: String.self) : ""
+            work.text == "wait" ? try await context.signal(JobSignal<String>("go")) : ""
         }
         try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
             try await fleet.store.setMode(.fair, of: "test")

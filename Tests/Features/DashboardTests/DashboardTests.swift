@@ -97,8 +97,8 @@ struct DashboardTests {
     @Test("An operator sends each signal that a job waits for", .long)
     func signals() async throws {
         let definition = Work.definition(Recorder()) { _, context in
-            let first = try await context.signal("vote", as: RawJSON.self, step: "first").text
-            return first + (try await context.signal("vote", as: RawJSON.self, step: "second").text)
+            let first = try await context.signal(JobSignal<RawJSON>("vote"), step: "first").text
+            return first + (try await context.signal(JobSignal<RawJSON>("vote"), step: "second").text)
         }
         try await HTTPFleet.use(definitions: [definition], settings: Self.patient) { web in
             try await web.fleet.enqueue([try Job(Work(), key: "k")])

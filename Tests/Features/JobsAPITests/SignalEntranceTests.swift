@@ -14,7 +14,7 @@ struct SignalEntranceTests {
     private static let later = #", "delay_ms": 3600000"#
     /// Returns the payload of the signal `go`.
     private static let definition = Work.definition(Recorder()) { _, context in
-        try await context.signal("go", as: RawJSON.self).text
+        try await context.signal(JobSignal<RawJSON>("go")).text
     }
 
     private func request(_ body: String, id: String? = nil, _ fleet: TestFleet) async throws {

@@ -31,7 +31,7 @@ struct UndoCommandTests {
                     try refund()
                 }
                 if work.text == "fail" { throw JobFailure(.permanent, code: "broken", message: "broken") }
-                _ = try await context.signal("approved", as: RawJSON.self)
+                _ = try await context.signal(JobSignal<RawJSON>("approved"))
                 return String(payment)
             }
         }
@@ -141,7 +141,7 @@ struct UndoCommandTests {
     @Test("The advice for a signal that does not decode drops that signal", .long)
     func badSignal() async throws {
         let definition = Work.definition(Recorder()) { _, context in
-            let number = try await context.signal("approved", as: Int.self)
+            let number = try await context.signal(JobSignal<Int>("approved"))
             return String(number)
         }
         try await TestFleet.use(dispatchers: 1, definitions: [definition]) { fleet in

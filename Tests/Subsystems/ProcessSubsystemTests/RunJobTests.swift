@@ -325,7 +325,7 @@ struct RunParametersTests {
 
     @Test("Valid examples are accepted, and invalid ones are refused with a reason")
     func examples() async throws {
-        let definition = JobDefinition(RunParameters.self) { (_: RunParameters, _: JobContext) -> Void in }
+        let definition = JobDefinition(RunParameters.self) { (_, _) -> RunOutput in throw CancellationError() }
         let files = try FileManager.default.contentsOfDirectory(atPath: Self.golden.path)
         #expect(files.count { $0.hasPrefix("valid") } >= 3 && files.count { $0.hasPrefix("invalid") } >= 9)
         for name in files {

@@ -24,8 +24,9 @@ package struct Work: JobParameters, Equatable {
         timeout: Duration = .seconds(600),
         run: @escaping @Sendable (Work, JobContext) async throws -> String = { work, _ in work.text }
     ) -> JobDefinition {
-        JobDefinition(Work.self, summary: "a test job", retry: retry, timeout: timeout) {
-            (work: Work, context: JobContext) -> Done in
+        JobDefinition(Returning<Work, Done>.self, summary: "a test job", retry: retry, timeout: timeout) {
+            (job: Returning<Work, Done>, context: JobContext) -> Done in
+            let work = job.base
             recorder.began(work, context)
             do {
                 let done = Done(text: try await run(work, context), attempt: context.attempt)
@@ -39,7 +40,7 @@ package struct Work: JobParameters, Equatable {
     }
 }
 
-/// The output of ``Work``.
+/// The output of ``Work/definition(_:retry:timeout:run:)``.
 package struct Done: Codable, Sendable, Equatable {
     package let text: String
     package let attempt: Int

@@ -35,16 +35,18 @@ enum LockingService {
 
 /// Two types, so that a test can choose which of two workers runs a job.
 struct GuardedWrite: LockingParameters {
+    typealias Output = Int64
     static let type: JobType = "test.guarded.v1"
     var lock: String
 }
 
 struct OtherWrite: LockingParameters {
+    typealias Output = Int64
     static let type: JobType = "other.guarded.v1"
     var lock: String
 }
 
-protocol LockingParameters: JobParameters {
+protocol LockingParameters: JobParameters where Output == Int64 {
     var lock: String { get }
 }
 

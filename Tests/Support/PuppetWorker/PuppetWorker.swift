@@ -172,9 +172,10 @@ private final class Puppet: Sendable {
                 name, { try await self.branch(branches[0]) }, { try await self.branch(branches[1]) })
         case ("removed", _): try await context.removed(name)
         case ("sleep", _): try await context.sleep(name, for: .milliseconds(order.ms ?? 0))
-        case ("signal", _): try await context.signal(name, within: order.ms.map { .milliseconds($0) })
+        case ("signal", _):
+            try await context.signal(JobSignal<RawJSON>(name), within: order.ms.map { .milliseconds($0) })
         case ("call", let child?):
-            let undo: Undo<RawJSON>? = try Self.undo(order.undo, in: context)
+            let undo: Undo<Void>? = try Self.undo(order.undo, in: context)
             try await context.call(name, child.payload, undo: undo) { job in
                 do { try child.configure(&job) } catch { fatalError("\(error)") }
             }

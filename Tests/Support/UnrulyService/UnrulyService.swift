@@ -28,6 +28,7 @@ enum UnrulyService {
 
 /// Its validation traps if the product overflows.
 struct Area: JobParameters {
+    typealias Output = Int
     static let type: JobType = "unruly.area.v1"
     var width, height: Int
     var size: Int { width * height }

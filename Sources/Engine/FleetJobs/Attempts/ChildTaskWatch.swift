@@ -4,7 +4,7 @@ import Synchronization
 ///
 /// ```swift
 /// async let request: Void = sendRequestLater()
-/// try await context.signal("answer")  // Its error cancels the request, so the answer would never come.
+/// try await context.signal(answer)  // Its error cancels the request, so the answer would never come.
 /// ```
 ///
 /// Swift does not list the children of a task. But they inherit its executor, and the task cannot leave their scope before they have

@@ -186,7 +186,7 @@ extension AttemptSteps {
         } catch {
             // The next attempt may get further.
             if Self.mayPass(error), !read(\.missedUndos.isEmpty) { throw error }
-            if !(error is JobCancellation), !read(\.missedUndos.isEmpty) {
+            if !error.hasCause(where: { $0 is JobCancellation }), !read(\.missedUndos.isEmpty) {
                 context.log("the replay has failed before it found all undos: \(error)", level: .warning)
             }
         }
@@ -226,7 +226,9 @@ extension AttemptSteps {
 
     /// Whether another attempt may not get this error.
     static func mayPass(_ error: any Error) -> Bool {
-        !(error is BranchStopped) && ![.permanent, .unsafe].contains(JobFailure(error).kind)
+        // A handler can wrap these two in an error of its own, which would count as transient.
+        if error.hasCause(where: { $0 is BranchStopped || $0 is JobCancellation }) { return false }
+        return ![.permanent, .unsafe].contains(JobFailure(error).kind)
     }
 
     /// Throws after the last outstanding undo, so that no further code of the handler runs.

@@ -5,6 +5,7 @@ import FoundationEssentials
 /// ```swift
 /// struct Greet: JobParameters {
 ///     static let type: JobType = "hello.greet.v1"
+///     struct Output: Codable { var text: String }
 ///     var name: String
 /// }
 /// ```
@@ -23,6 +24,10 @@ import FoundationEssentials
 ///
 /// Do not use `Duration`: its encoding means nothing to other languages. Use a number of milliseconds, such as `timeout_ms`.
 public protocol JobParameters: Codable, Sendable {
+    /// What the handler returns, and what handles and calls get. Declare a `Codable` type of this name, or write
+    /// `typealias Output = String`. Use ``RawJSON`` for any JSON. By default the handler returns nothing.
+    associatedtype Output: Sendable = Void
+
     /// The job type's name in messages, such as `hello.greet.v1`. Increase the version when old payloads can no longer be
     /// decoded.
     static var type: JobType { get }
@@ -218,7 +223,7 @@ public struct JobProgress: Sendable, Equatable {
 ///
 /// ```swift
 /// let greet = JobDefinition(Greet.self, retry: .never) { parameters, context in
-///     Greeting(text: "Hello, \(parameters.name)!")
+///     Greet.Output(text: "Hello, \(parameters.name)!")
 /// }
 /// ```
 ///
@@ -261,7 +266,8 @@ public struct JobDefinition: Sendable {
         /// repeatable, any other error means that nobody knows whether the job took effect.
         package func failure(of error: any Error) -> JobFailure {
             let failure = JobFailure(error)
-            if isRepeatable || error is JobFailure || error is StepError || error is JobSuspension { return failure }
+            if isRepeatable || error is JobFailure || error is StepError { return failure }
+            if error.hasCause(where: { $0 is JobSuspension }) { return failure }
             return JobFailure(
                 .unsafe, code: failure.code,
                 message: "the job may have taken effect, and it is not safe to repeat: \(failure.message)")
@@ -291,7 +297,8 @@ public struct JobDefinition: Sendable {
     /// The default ``timeout``: five minutes.
     public static let timeoutDefault: Duration = .seconds(300)
 
-    /// Defines a job whose handler returns a value. The value is encoded as JSON, stored in the ledger and published.
+    /// Defines a job whose handler returns the ``JobParameters/Output`` of its type. The value is encoded as JSON, stored in the
+    /// ledger and published.
     ///
     /// - Parameters:
     ///   - parameters: the type of the parameters. It also names the job type.
@@ -301,12 +308,11 @@ public struct JobDefinition: Sendable {
     ///   - isRepeatable: whether a job may run again after it was interrupted.
     ///   - undoesOnFailure: whether a job that fails for good undoes its steps at once. The job must be repeatable.
     ///   - run: the handler.
-    public init<Parameters: JobParameters, Output: Encodable & Sendable>(
+    public init<Parameters: JobParameters>(
         _ parameters: Parameters.Type, summary: String = "", retry: RetryPolicy = RetryPolicy(),
         timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true, undoesOnFailure: Bool = false,
-        run: @escaping @Sendable (Parameters, JobContext) async throws -> Output
-    ) {
-        (parameters as? any JobWithOutput.Type)?.requireOutput(Output.self)
+        run: @escaping @Sendable (Parameters, JobContext) async throws -> Parameters.Output
+    ) where Parameters.Output: Encodable {
         self.init(
             parameters, summary: summary, retry: retry, timeout: timeout, isRepeatable: isRepeatable,
             undoesOnFailure: undoesOnFailure
@@ -316,13 +322,12 @@ public struct JobDefinition: Sendable {
         }
     }
 
-    /// Defines a job whose handler returns nothing. The output is `null`.
+    /// Defines a job whose type declares no ``JobParameters/Output``. Its handler returns nothing, and the output is `null`.
     public init<Parameters: JobParameters>(
         _ parameters: Parameters.Type, summary: String = "", retry: RetryPolicy = RetryPolicy(),
         timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true, undoesOnFailure: Bool = false,
         run: @escaping @Sendable (Parameters, JobContext) async throws -> Void
-    ) {
-        (parameters as? any JobWithOutput.Type)?.requireOutput(Void.self)
+    ) where Parameters.Output == Void {
         self.init(
             parameters, summary: summary, retry: retry, timeout: timeout, isRepeatable: isRepeatable,
             undoesOnFailure: undoesOnFailure
@@ -332,6 +337,18 @@ public struct JobDefinition: Sendable {
             return "null"
         }
     }
+
+    // Without this initializer, the compiler would only say that it cannot convert the handler's result to 'Void'.
+    /// Tells you to declare the ``JobParameters/Output`` of a type whose handler returns a value.
+    @available(
+        *, unavailable,
+        message: "the handler returns a value, so its job type must declare it, such as 'typealias Output = String'"
+    )
+    public init<Parameters: JobParameters, Value: Encodable>(
+        _ parameters: Parameters.Type, summary: String = "", retry: RetryPolicy = RetryPolicy(),
+        timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true, undoesOnFailure: Bool = false,
+        run: @escaping @Sendable (Parameters, JobContext) async throws -> Value
+    ) where Parameters.Output == Void { fatalError("the compiler refuses each call") }
 
     private init<Parameters: JobParameters>(
         _: Parameters.Type, summary: String, retry: RetryPolicy, timeout: Duration, isRepeatable: Bool,

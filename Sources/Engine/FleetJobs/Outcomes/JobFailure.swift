@@ -38,6 +38,8 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
     package private(set) var limitWait: LimitWait?
     /// The step that the error has come from, if any.
     package private(set) var step: String?
+    /// Whether it was made from a cancellation. The code cannot tell, because a cancelled upstream job has the same code.
+    private(set) var isFromCancellation = false
 
     /// The longest message, in Unicode code points. Longer ones are cut.
     package static let messageCharactersMax = 2_000
@@ -86,5 +88,6 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
             self.init(.transient, code: "cancelled", message: "the handler was cancelled before it could finish")
         default: self.init(.transient, code: "\(Swift.type(of: error))", message: "\(error)")
         }
+        if !(error is JobFailure) { isFromCancellation = error.isCausedByStop }
     }
 }

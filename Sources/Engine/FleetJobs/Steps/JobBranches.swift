@@ -67,12 +67,12 @@ extension JobContext {
     /// Waits for the first of several waits, and returns the result of its branch.
     ///
     /// ```swift
-    /// let isApproved = try await context.first(
+    /// let approval: Approval? = try await context.first(
     ///     "answer",
-    ///     { try await context.signal("approved", as: Bool.self) },
+    ///     { try await context.signal(Order.approved) },
     ///     {
     ///         try await context.sleep("too-late", for: .days(3))
-    ///         return false
+    ///         return nil
     ///     })
     /// ```
     ///

@@ -11,7 +11,7 @@ extension JobContext {
     ///   - duration: from zero to ten years. It counts from the first attempt that gets here.
     ///   - formerly: the name that this step had before a deploy.
     ///   - isInserted: says that a deploy has put this step before others.
-    /// - Throws: ``JobSuspension`` until the time is over; ``JobCancellation``, ``StepError``, ``ClaimLost``, `CancellationError`.
+    /// - Throws: ``StepError``. Until the time is over, or if the job is being stopped, an error whose `isCancellation` is true.
     public func sleep(_ name: String, for duration: Duration, formerly: String? = nil, isInserted: Bool = false)
         async throws
     {
@@ -22,8 +22,7 @@ extension JobContext {
     /// Waits for a signal, as ``sleep(_:for:formerly:isInserted:)`` waits for a time. A signal that was sent earlier is kept until the job reads it.
     ///
     /// - Parameters:
-    ///   - name: the name of the signal.
-    ///   - type: the type of its payload.
+    ///   - signal: its name, and the type of its payload.
     ///   - limit: how long to wait, at most ten years. Nil waits until the job is cancelled or its deadline has passed.
     ///   - step: the name of this step, by default that of the signal. Each step reads one signal, the oldest first. So a loop needs
     ///     a name for each round.
@@ -33,15 +32,30 @@ extension JobContext {
     /// - Throws: ``StepError/timedOut(step:)``, and the errors of ``sleep(_:for:formerly:isInserted:)``.
     @discardableResult
     public func signal<Payload: Decodable>(
-        _ name: String, as type: Payload.Type = RawJSON.self, within limit: Duration? = nil, step: String? = nil,
-        formerly: String? = nil, isInserted: Bool = false
+        _ signal: JobSignal<Payload>, within limit: Duration? = nil, step: String? = nil, formerly: String? = nil,
+        isInserted: Bool = false
     ) async throws -> Payload {
-        let declaration = StepDeclaration(name: step ?? name, formerly: formerly, isInserted: isInserted)
+        let declaration = StepDeclaration(name: step ?? signal.name, formerly: formerly, isInserted: isInserted)
+        let (step, payload) = try await wait(declaration, forSignal: signal.name, within: limit)
+        return try Self.decode(payload, of: step)
+    }
+
+    /// Waits for a signal without a payload. If its sender has given it one, that is ignored.
+    public func signal(
+        _ signal: JobSignal<Void>, within limit: Duration? = nil, step: String? = nil, formerly: String? = nil,
+        isInserted: Bool = false
+    ) async throws {
+        let declaration = StepDeclaration(name: step ?? signal.name, formerly: formerly, isInserted: isInserted)
+        _ = try await wait(declaration, forSignal: signal.name, within: limit)
+    }
+
+    private func wait(_ declaration: StepDeclaration, forSignal name: String, within limit: Duration?) async throws -> (
+        name: String, output: String
+    ) {
         if let flaw = StepLimit.flaw(inName: name) { throw StepError.invalid(flaw) }
-        let (step, payload) = try await steps(for: name).wait(declaration, kind: .signal) { _, write in
+        return try await steps(for: name).wait(declaration, kind: .signal) { _, write in
             try await write(.signal(name, within: limit))
         }
-        return try Self.decode(payload, of: step)
     }
 
     /// Enqueues a child job and waits for it, as ``sleep(_:for:formerly:isInserted:)`` waits for a time.
@@ -61,24 +75,23 @@ extension JobContext {
     /// - Returns: the child's output.
     /// - Throws: ``StepError/callFailed(step:state:code:message:)``, and the errors of ``sleep(_:for:formerly:isInserted:)``.
     @discardableResult
-    public func call<Parameters: JobWithOutput>(
+    public func call<Parameters: JobParameters>(
         _ name: String, _ parameters: Parameters, formerly: String? = nil, isInserted: Bool = false,
         undo: Undo<Parameters.Output>? = nil, configure: (inout Job) -> Void = { _ in }
-    ) async throws -> Parameters.Output {
+    ) async throws -> Parameters.Output where Parameters.Output: Decodable {
         let declaration = StepDeclaration(
             name: name, formerly: formerly, isInserted: isInserted, undo: undo?.bound(to: self))
         return try await call(declaration, configure) { try Job(calling: parameters, key: $0) }
     }
 
-    /// Calls a job whose parameters do not name the type of its output.
-    @discardableResult @_disfavoredOverload
-    public func call(
-        _ name: String, _ parameters: some JobParameters, formerly: String? = nil, isInserted: Bool = false,
-        undo: Undo<RawJSON>? = nil, configure: (inout Job) -> Void = { _ in }
-    ) async throws -> RawJSON {
+    /// Calls a job whose type declares no output.
+    public func call<Parameters: JobParameters>(
+        _ name: String, _ parameters: Parameters, formerly: String? = nil, isInserted: Bool = false,
+        undo: Undo<Void>? = nil, configure: (inout Job) -> Void = { _ in }
+    ) async throws where Parameters.Output == Void {
         let declaration = StepDeclaration(
-            name: name, formerly: formerly, isInserted: isInserted, undo: undo?.bound(to: self))
-        return try await call(declaration, configure) { try Job(calling: parameters, key: $0) }
+            name: name, formerly: formerly, isInserted: isInserted, undo: undo?.bound(to: self) { _, _ in })
+        let _: RawJSON = try await call(declaration, configure) { try Job(calling: parameters, key: $0) }
     }
 
     /// Calls a job by the name of its type, such as a built-in job or one that is written in another language.

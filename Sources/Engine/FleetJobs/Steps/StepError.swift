@@ -2,7 +2,7 @@
 /// its worker stops.
 ///
 /// This is not a failure. Let it pass, and do not log it as an error. If you catch it, no further step runs, and the attempt ends in the
-/// same way.
+/// same way. `error.isCancellation` is true for it. Test for this type only to tell a wait from other stops, as in a middleware.
 public struct JobSuspension: Error, Sendable, Equatable, CustomStringConvertible {
     /// What happens, for people.
     public var description: String { "the attempt ends here, and the job continues later" }
@@ -12,13 +12,12 @@ public struct JobSuspension: Error, Sendable, Equatable, CustomStringConvertible
 
 /// Ends the replay of a job that winds down, so that the undos of its steps can run.
 ///
-/// Let it pass. If you catch it, no further step runs, and the job ends in the same way. To take a step back, give it an ``Undo``.
-public struct JobCancellation: Error, Sendable, Equatable, CustomStringConvertible {
+/// Handlers recognize it by `isCancellation`. If one catches it, no further step runs, and the job ends in the same way.
+package struct JobCancellation: Error, Sendable, Equatable, CustomStringConvertible {
     /// Why the job winds down.
-    public let reason: String
+    package let reason: String
 
-    /// What has happened, for people.
-    public var description: String { "the job was cancelled: \(reason)" }
+    package var description: String { "the job was cancelled: \(reason)" }
 
     package var failure: JobFailure { JobFailure(.permanent, code: "cancelled", message: reason) }
 
@@ -29,7 +28,7 @@ public struct JobCancellation: Error, Sendable, Equatable, CustomStringConvertib
 ///
 /// ```swift
 /// do {
-///     return try await context.signal("approved", as: Approval.self, within: .days(3))
+///     return try await context.signal(Order.approved, within: .days(3))
 /// } catch StepError.timedOut {
 ///     return Approval.refused
 /// }

@@ -39,8 +39,7 @@ extension JobContext {
     ///   - isolation: the caller's actor, on which `body` runs. Leave it out.
     ///   - body: does the work. It cannot sleep, wait for a signal or call a job.
     /// - Returns: the result, decoded from its record. So all attempts get the same value.
-    /// - Throws: ``StepError``, ``JobSuspension``, ``JobCancellation``, ``ClaimLost``. If the attempt is interrupted, it throws
-    ///   `CancellationError` or the error of `body`.
+    /// - Throws: ``StepError``. If the job or the attempt is being stopped, an error whose `isCancellation` is true.
     @discardableResult
     public func step<Value: Codable>(
         _ name: String, isRepeatable: Bool = true, retry: RetryPolicy? = nil, formerly: String? = nil,

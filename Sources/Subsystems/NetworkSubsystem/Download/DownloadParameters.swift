@@ -7,8 +7,9 @@ import SubsystemKit
 
 /// The parameters of `network.download.v1`.
 package struct DownloadParameters: JobParameters {
+    package typealias Output = DownloadOutput
     package static let type: JobType = "network.download.v1"
-    package static let outputSchema = JSONSchema.inferred(from: DownloadOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
 
     /// `http://` or `https://`.
     package var url: String

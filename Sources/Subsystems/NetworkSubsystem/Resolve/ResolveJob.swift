@@ -4,8 +4,9 @@ import Outbound
 
 /// The parameters of `network.resolve.v1`.
 package struct ResolveParameters: JobParameters {
+    package typealias Output = ResolveOutput
     package static let type: JobType = "network.resolve.v1"
-    package static let outputSchema = JSONSchema.inferred(from: ResolveOutput.self)
+    package static let outputSchema = JSONSchema.inferred(from: Output.self)
 
     package var name: String
     /// Whether to ignore the cached answer, and replace it; false when absent.

@@ -3,6 +3,7 @@ import GAIAFleet
 
 /// The whole task. Each call is a child job, which any worker can run. This job holds no worker while it waits for one.
 struct Export: JobParameters {
+    typealias Output = Summary
     static let type: JobType = "export.orders.v1"
 
     /// The shop's address, such as `http://127.0.0.1:8765`.

@@ -1,7 +1,7 @@
 import GAIAFleet
 
 /// Reads one page of the exported orders. Sends a reminder for each order that is late and not disputed.
-struct RemindPage: JobWithOutput {
+struct RemindPage: JobParameters {
     static let type: JobType = "export.remind-page.v1"
 
     var shop: String

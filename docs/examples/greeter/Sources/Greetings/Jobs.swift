@@ -1,6 +1,6 @@
 import GAIAFleetClient
 
-public struct Greet: JobWithOutput {
+public struct Greet: JobParameters {
     public static let type: JobType = "greeter.greet.v1"
     public static let schema = JSONSchema.inferred(from: Self.self)
     public static let outputSchema = JSONSchema.inferred(from: Output.self)

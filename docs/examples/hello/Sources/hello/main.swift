@@ -1,6 +1,7 @@
 import GAIAFleet
 
 struct Greet: JobParameters {
+    typealias Output = [String: String]
     static let type: JobType = "hello.greet.v1"
     var name: String
 }

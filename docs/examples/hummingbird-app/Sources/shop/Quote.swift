@@ -1,6 +1,6 @@
 import GAIAFleet
 
-struct Quote: JobWithOutput {
+struct Quote: JobParameters {
     static let type: JobType = "shop.quote.v1"
 
     struct Output: Codable, Sendable {
