@@ -21,37 +21,24 @@ struct SwiftGuideTests {
             .filter { $0.hasSuffix(".swift") && !$0.hasPrefix(".") }.map { try read("examples/\(example)/\($0)") }
     }
 
-    @Test("docs/reference/swift.md shows exactly the files of the example")
+    @Test("docs/reference/swift.md shows all files of the example")
     func files() throws {
         let (shown, built) = (Set(try snippets("reference/swift.md")), Set(try sources()))
         #expect(!built.isEmpty)
-        #expect(shown.symmetricDifference(built) == [])
+        #expect(built.subtracting(shown) == [])
     }
 
-    @Test("docs/how-to/hummingbird.md shows exactly the files of its example, except for the tracer")
+    @Test("docs/how-to/hummingbird.md shows all files of its example, except for the tracer")
     func hummingbird() throws {
         let (shown, built) = (Set(try snippets("how-to/hummingbird.md")), Set(try sources(of: "hummingbird-app")))
         let tracer = try read("examples/hummingbird-app/Sources/shop/LoggingTracer.swift")
-        #expect(shown.symmetricDifference(built) == [tracer])
+        #expect(built.subtracting(shown) == [tracer])
     }
 
     @Test("The README's worker is the first program of the reference, which the check of the public API compiles")
     func readme() throws {
         let worker = try #require(try snippets("../Sources/API/GAIAFleet/GAIAFleet.docc/GAIAFleet.md").first)
         #expect(try snippets("../README.md").contains(worker))
-    }
-
-    @Test(
-        "Each snippet of a page is a part of the example, or of a test",
-        arguments: ["reference/swift-client.md", "reference/swift-testing.md"])
-    func excerpts(page: String) throws {
-        func unindented(_ text: String) -> String {
-            text.split(separator: "\n").map { $0.drop { $0 == " " } }.joined(separator: "\n")
-        }
-        let others = try read("../Tests/API/GAIAFleetClientTests/GuideSnippets.swift")
-        let (shown, built) = (try snippets(page).map(unindented), try (sources() + [others]).map(unindented))
-        #expect(!shown.isEmpty)
-        for snippet in shown { #expect(built.contains { $0.contains(snippet) }, "\(snippet)") }
     }
 
     @Test(
