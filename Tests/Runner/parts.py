@@ -9,12 +9,12 @@ from checkout import BUILD, PROGRAMS, PYTHON, ROOT, RUNNER, step
 from processes import Arguments
 
 GREETER = "docs/examples/greeter"  # The package of docs/reference/swift.md.
-TUTORIAL = "docs/examples/tutorial/swift"  # The package of docs/tutorials/swift.md.
+TUTORIAL = "docs/examples/tutorial/swift"  # The package of docs/tutorials/swift-pipeline.md.
 SHOP = "docs/examples/hummingbird-app"  # The package of docs/how-to/hummingbird.md.
 HELLO = "docs/examples/hello"  # The package of README.md.
 SWIFT_SOURCES = [
     *("Package.swift", "Plugins", "Sources", "Tests"),
-    *(GREETER, TUTORIAL, HELLO, SHOP, "docs/examples/export/Sources"),
+    *(GREETER, TUTORIAL, HELLO, SHOP, "docs/examples/export/Sources", "docs/examples/shop", "docs/tools/prelude"),
     *("Benchmarks/Package.swift", "Benchmarks/Sources", "Benchmarks/Tests"),
 ]
 
