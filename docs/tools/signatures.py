@@ -1,4 +1,4 @@
-"""Makes docs/reference/swift-api.md from the compiler's symbol graph. The page has the topics of the DocC page, in their order."""
+"""Makes docs/reference/swift-api.md from the compiler's symbol graph. It has the topics of the DocC page, in their order."""
 
 import re
 import textwrap

@@ -5,9 +5,9 @@ A snippet's text decides how it is compiled:
 - A file of a package in docs/examples is compiled with the other files of its target that the docs show.
 - A manifest, or a line such as `.package(…)`, is compiled against PackageDescription.
 - A snippet that imports one of our modules is a whole program. It has only its own imports, and no prelude.
-- Any other snippet is a fragment. It can use the public modules, Testing and prelude/Common.swift, but must import Foundation itself.
+- Any other snippet is a fragment. It can use the public modules, Testing and prelude/Common.swift, but must import Foundation.
 
-prelude/Pages.txt adds declarations to the snippets of single pages. Most fragments share one run of the compiler, which takes seconds.
+prelude/Pages.txt adds declarations to the snippets of single pages. Most fragments share one run of the compiler.
 """
 
 import re
@@ -25,7 +25,9 @@ PRELUDE = Path(__file__).with_name("prelude")
 EXAMPLES = ROOT / "docs/examples"
 # Their readers work on the fleet itself, so their snippets can use `package` declarations.
 INTERNAL_PAGES = {"docs/architecture.md", "docs/development.md"}
-FRAGMENT_IMPORTS = "".join(f"import {name}\n" for name in [*signatures.PRODUCTS, "Testing"]) + "@testable import Prelude\n"
+# Users can write `.sigterm` without UnixSignals, but fragments are compiled with a stricter rule for members.
+FRAGMENT_MODULES = [*signatures.PRODUCTS, "Testing", "UnixSignals"]
+FRAGMENT_IMPORTS = "".join(f"import {name}\n" for name in FRAGMENT_MODULES) + "@testable import Prelude\n"
 MEMBERS_OF_A_JOB = 'private struct Fragment: ExampleJob { struct Output: Codable, Sendable { var text = "" }'
 
 BLOCK = re.compile(r"(?m)^ *```(\w*).*\n((?:.*\n)*?) *```$|(?<=\n\n)((?: {4}.*\n)+)")
@@ -44,11 +46,11 @@ class Snippet:
     line: int
     code: str
 
-    def source(self, before: str = "", after: str = "", imports: str = "") -> str:
-        """A file for the compiler. Its errors name the line of the page."""
+    def source(self, before: str = "", after: str = "", imports: str = "", place: str | None = None) -> str:
+        """A file for the compiler, with the surroundings of `place` or else of its page. Errors name the line of the page."""
         own = "".join(f"{line}\n" for line in IMPORT.findall(self.code))
         body = f'#sourceLocation(file: "{self.page}", line: {self.line})\n{IMPORT.sub("", self.code)}#sourceLocation()\n'
-        return f"{imports}{own}{surroundings(self.page)}\n{before}\n{body}{after}\n"
+        return f"{imports}{own}{surroundings(place or self.page)}\n{before}\n{body}{after}\n"
 
 
 def surroundings(page: str) -> str:
@@ -137,7 +139,7 @@ class Compiler:
         def source(snippet: Snippet) -> str:
             kind = "Package" if snippet.code.startswith(".package(") else "Target"
             before, after = (f"let _: [{kind}.Dependency] = [", "]") if snippet.code.startswith(".") else ("", "")
-            return snippet.source(f"private func manifest() {{ {before}", f"{after} }}", "import PackageDescription\n")
+            return snippet.source(f"private func manifest() {{ {before}", f"{after} }}", "import PackageDescription\n", "Package.swift")
 
         library = self.build.tools.parent / "lib/swift/pm/ManifestAPI"
         sources = {f"{number}.swift": source(one) for number, one in enumerate(snippets)}
@@ -149,7 +151,7 @@ class Compiler:
         modules.mkdir()
         targets: dict[Path, dict[str, str]] = defaultdict(dict)
         for file, snippet in files.items():
-            targets[file.parent][file.name] = snippet.source()
+            targets[file.parent][file.name] = snippet.source(place=file.as_posix())
         libraries = [target for target in targets if "main.swift" not in targets[target] and target.parent.name != "Tests"]
         for target in dict.fromkeys([*libraries, *targets]):
             module = modules / f"{target.name}.swiftmodule" if target in libraries else None
@@ -174,7 +176,7 @@ class Compiler:
                 yield self.compile({"main.swift": one.source(imports=FRAGMENT_IMPORTS)}, *strict)
             else:
                 function = "private func fragment() async throws -> Any? {"
-                fragments[f"{number}.swift"] = one.source(function, "; return nil }", FRAGMENT_IMPORTS)
+                fragments[f"{number}.swift"] = one.source(function, "return nil }", FRAGMENT_IMPORTS)
         yield self.compile(fragments, *strict)
 
 

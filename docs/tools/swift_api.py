@@ -24,9 +24,10 @@ def symbol_graph(build: Build, directory: Path) -> dict[str, Any]:
     """Merges the public symbols of all modules into one, so that users do not see which module defines a symbol."""
     options = ["-skip-synthesized-members", "-skip-inherited-docs", "-emit-extension-block-symbols", "-output-dir", directory]
     for module in build.plan:
-        if any(re.search(r"(?m)^ *(@\w+ )*(public|open class) ", file.read_text()) for file in build.sources(module)):
-            if failure := build.run("swift-symbolgraph-extract", "-module-name", module, *options, *build.search_paths(module)):
-                sys.exit(failure)
+        if not any(re.search(r"(?m)^ *(@\w+ )*(public|open class) ", file.read_text()) for file in build.sources(module)):
+            continue
+        if failure := build.run("swift-symbolgraph-extract", "-module-name", module, *options, *build.search_paths(module)):
+            sys.exit(failure)
     symbols, relationships = {}, []
     for file in sorted(directory.iterdir()):
         graph = json.loads(file.read_text())

@@ -5,6 +5,8 @@ extension JobRunner {
     /// Checks that a real job can go on with these handlers, so that you find a breaking change before you deploy it.
     ///
     /// ```swift
+    /// import Foundation
+    ///
     /// let record = try String(contentsOfFile: "Tests/order-17.json", encoding: .utf8)
     /// #expect(try await JobRunner([order]).replay(record) == "approved")
     /// ```

@@ -3,6 +3,7 @@ import GAIAFleet
 
 struct Count: JobParameters {
     static let type: JobType = "wordcount.count.v1"
+    typealias Output = Int
     var path: String
 }
 

@@ -7,9 +7,10 @@ struct Plan: JobParameters {
 
 struct Total: JobParameters {
     static let type: JobType = "wordcount.total.v1"
+    typealias Output = Int
 }
 
-let plan = JobDefinition(Plan.self) { (files, context) -> Void in
+let plan = JobDefinition(Plan.self) { files, context in
     let parts = try files.paths.map { try Job(Count(path: $0), key: "\(context.key)/\($0)") }
     try await context.enqueue(parts)
     try await context.enqueue([Job(Total(), key: "\(context.key)/total")], after: parts.map { Upstream($0.identity) })
