@@ -107,7 +107,7 @@ public struct FleetClient: Sendable {
         transaction: (_ sql: String, _ job: String) async throws -> Void
     ) async throws -> JobHandle<Parameters> {
         let job: Unsent = (parameters, key, options)
-        let handles: [JobHandle<Parameters>] = try await submit([job]) { documents in
+        let handles: [JobHandle<Parameters>] = try await submit([job], for: .transaction) { documents in
             [try await transport.send(documents[0], in: transaction)]
         }
         return handles[0]
@@ -116,7 +116,7 @@ public struct FleetClient: Sendable {
     private typealias Unsent = (parameters: any JobParameters, key: String, options: JobOptions)
 
     private func submit<Parameters>(
-        _ jobs: [Unsent], by send: ([JobDocument]) async throws -> [PendingResult]
+        _ jobs: [Unsent], for entrance: JobEntrance = .send, by send: ([JobDocument]) async throws -> [PendingResult]
     ) async throws -> [JobHandle<Parameters>] {
         guard jobs.count <= Self.jobsMax else {
             throw FleetClientError.invalid("\(jobs.count) jobs are too many; send at most \(Self.jobsMax) at a time")
@@ -127,9 +127,8 @@ public struct FleetClient: Sendable {
         var handles: [JobHandle<Parameters>] = []
         try await middleware[...].send(unsent, invalid: FleetClientError.invalid) { changed in
             var documents: [JobDocument] = []
-            for (job, given) in zip(changed, jobs) {
-                if let flaw = given.options.after.flaw(for: [job]) { throw FleetClientError.invalid(flaw) }
-                let document = try given.options.document(job)
+            for job in changed {
+                let document = try job.checked(for: entrance)
                 // The job continues the trace of the current task, unless a middleware has set another.
                 documents.append(job.traceparent == nil ? document.with { $0.traceparent = traceparent() } : document)
             }
@@ -148,7 +147,7 @@ public struct FleetClient: Sendable {
     ) async throws {
         let unsent = try options.job(parameters, key: name, producer: self.name)
         try await middleware[...].send([unsent], invalid: FleetClientError.invalid) { changed in
-            for job in changed { try await transport.put(schedule: try options.document(job, cron: cron)) }
+            for job in changed { try await transport.put(schedule: try job.checked(for: .schedule(cron))) }
         }
     }
 
@@ -234,26 +233,20 @@ extension JobOptions {
         var job: Job
         do {
             try parameters.validate()
-            job = try Job(parameters, key: key, subject: subject)
+            job = try Job(parameters, key: key, options: self)
         } catch {
             throw FleetClientError.invalid("the job '\(key)' is not a valid \(Parameters.type): \(error)")
         }
-        (job.deadline, job.attemptsMax, job.backoff) = (deadline, attemptsMax, backoff)
-        (job.producer, job.expiry) = (producer, expiry)
-        (job.priority, job.group, job.run) = (priority, group, run)
+        job.producer = producer
         return job
     }
+}
 
-    /// Checks the key and the options as a dispatcher does. So the caller gets the error, even if it never waits for the result.
-    package func document(_ job: Job, cron: CronRequest? = nil) throws -> JobDocument {
-        do {
-            if let flaw = job.flawInOrder { throw InvalidJobDocument(flaw) }
-            let document = JobDocument(
-                job: job, payload: try RawJSON(job.payload).text, delay: delay, cron: cron, after: after)
-            _ = try JobDocument(Array(document.line.utf8))
-            return document
-        } catch {
-            throw FleetClientError.invalid("the job '\(job.key)' is not valid: \(error)")
+extension Job {
+    /// The same as `document(for:)`, with the error of a client.
+    package func checked(for entrance: JobEntrance) throws -> JobDocument {
+        do { return try document(for: entrance) } catch {
+            throw FleetClientError.invalid("the job '\(key)' is not valid: \(error)")
         }
     }
 }

@@ -46,7 +46,7 @@ public struct JobRunner: Sendable {
     /// - Parameters:
     ///   - parameters: the job's input.
     ///   - key: the idempotency key that the handler sees.
-    ///   - options: the job's deadline, attempts, backoff and subject.
+    ///   - options: as for `send`. The delay is skipped, and `upstream` must have the result of each job in `after`.
     ///   - upstream: the results that the handler can read with `context.upstream`, `forEachUpstream` and `upstreamFailures`.
     ///   - crashes: where its worker crashes.
     ///   - script: its signals, the answers to its calls, its cancellation, and decisions about indeterminate steps. Any other call
@@ -57,12 +57,16 @@ public struct JobRunner: Sendable {
         _ parameters: Parameters, key: String = "test", options: JobOptions = JobOptions(),
         upstream: [UpstreamResult] = [], crashes: Crashes = .never, script: [ScriptEntry] = []
     ) async throws -> JobRun<Parameters> {
-        let job = try options.document(try options.job(parameters, key: key, producer: nil)).job
+        let job = try options.job(parameters, key: key, producer: nil).checked(for: .send).job
+        if let obstacle = job.obstacle(upstream: upstream) {
+            throw FleetClientError.invalid("the job '\(key)' would not start: \(obstacle)")
+        }
         let workflows = RecordedWorkflows(upstream: upstream)
         let course = try await run(job, workflows, crashes: crashes, script: script)
         return JobRun(
             state: course.result.state, attempts: course.attempts, progress: course.progress, logs: course.logs,
-            enqueued: workflows.enqueued, steps: course.steps.reports, skippedTime: course.steps.now,
+            enqueued: workflows.enqueued, steps: course.steps.reports,
+            skippedTime: (job.delay ?? .zero) + course.steps.now,
             result: course.result)
     }
 
@@ -293,7 +297,7 @@ public struct JobRun<Parameters: JobParameters>: Sendable {
     public let enqueued: [EnqueuedJob]
     /// Its steps and waits, in the order in which they were first written.
     public let steps: [StepReport]
-    /// The time that the runner has skipped: sleeps, waits for signals and children, and pauses between attempts.
+    /// The time that the runner has skipped: the job's delay, sleeps, waits for signals and children, and pauses between attempts.
     public let skippedTime: Duration
     let result: JobResult
 

@@ -6,7 +6,7 @@ public struct EnqueuedJob: Sendable, Equatable {
     /// The type, key, payload and options.
     public let job: Job
     /// The jobs that it waits for.
-    public let after: [Upstream]
+    public var after: [Upstream] { job.after }
     /// The job that waits for it, as `SUBSYSTEM/KEY`.
     public let before: String?
     /// Whether any end of it is enough for the job in ``before``.
@@ -79,7 +79,9 @@ final class RecordedWorkflows: JobWorkflows {
                 }
                 changed.documents[job.identity] = document
                 changed.jobs.append(
-                    EnqueuedJob(job: job, after: after, before: next?.description, always: always, onFailure: onFailure)
+                    EnqueuedJob(
+                        job: document.with { $0.after = after }.job, before: next?.description, always: always,
+                        onFailure: onFailure)
                 )
             }
             recorded = changed
@@ -90,5 +92,27 @@ final class RecordedWorkflows: JobWorkflows {
 
     func upstreams(of _: JobIdentity, from first: JobIdentity?, atMost count: Int) -> [UpstreamResult] {
         Array(results.drop { result in first.map { result.job < $0 } ?? false }.prefix(count))
+    }
+}
+
+extension Job {
+    /// Why the fleet would not start this job if its upstream jobs had these results, or nil.
+    func obstacle(upstream results: [UpstreamResult]) -> String? {
+        let start = WallClock.milliseconds + (delay ?? .zero).milliseconds
+        if let expiry, expiry.duration.map({ $0 <= delay ?? .zero }) ?? (expiry.time <= start) {
+            return delay == nil ? "it has expired; let it expire later" : JobExpiry.delayRefusal
+        }
+        var failures: [Bool] = []
+        for link in after {
+            guard let result = results.first(where: { $0.job == JobIdentity(link.job) }) else {
+                return "it waits for \(link.job); give the result of that job in 'upstream'"
+            }
+            if link.onFailure {
+                failures.append(result.state != .succeeded)
+            } else if !link.always, result.state != .succeeded {
+                return "\(link.job) has not succeeded; to run after a failure, name it with 'always' or 'onFailure'"
+            }
+        }
+        return failures.isEmpty || failures.contains(true) ? nil : "none of the jobs with 'onFailure' has failed"
     }
 }

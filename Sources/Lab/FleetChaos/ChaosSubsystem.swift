@@ -134,7 +134,7 @@ package struct ChaosSubsystem: Sendable {
         }
 
         func call(_ name: String, _ work: StepsWork, key: String) async throws -> String {
-            try await context.call(name, work) { $0.key = key }
+            try await context.call(name, work, key: key)
         }
     }
 

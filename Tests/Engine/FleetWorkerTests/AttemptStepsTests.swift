@@ -116,7 +116,7 @@ struct AttemptStepsTests {
             ),
             ("permanent step.invalid", { try await $0.step("large") { 1 } }),
             ("permanent step.invalid", { Int(try await $0.step("nan") { Double.nan }) }),
-            ("permanent step.invalid", { try await $0.call("bad", Ship()) { $0.attemptsMax = 0 } }),
+            ("permanent step.invalid", { try await $0.call("bad", Ship(), options: JobOptions(attemptsMax: 0)) }),
             ("permanent step.invalid", { job in try await job.step("outer") { try await job.call("inner", Ship()) } }),
             ("permanent signal.timed-out", { try await $0.signal(JobSignal<Int>("late")) }),
             ("permanent call.failed", { try await $0.call("child", Ship()) }),
@@ -314,7 +314,7 @@ struct AttemptStepsTests {
         let script = ScriptedSteps(answers: ["call a": .succeeded(output: "1")])
         let outcome = try await script.run(middleware: [Watcher()]) { context in
             try await context.call("a", Ship())
-            return try await context.call("b", Ship()) { ($0.key, $0.attemptsMax, $0.priority) = ("own", 3, 0) }
+            return try await context.call("b", Ship(), key: "own", options: JobOptions(attemptsMax: 3, priority: 0))
         }
         #expect(outcome == "suspended")
         #expect(

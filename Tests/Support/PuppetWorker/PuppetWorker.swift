@@ -49,18 +49,20 @@ private struct Child: Decodable {
     var priority, maxAttempts, deadlineMs, expiresInMs, debounceMs, debounceMaxMs: Int?
     var after: [After]?
 
-    func configure(_ job: inout Job) throws {
-        (job.type, job.key) = (try JobType(validating: type), key ?? job.key)
-        (job.subject, job.run, job.replyTo, job.correlationID) = (subject, run, replyTo, correlationId)
-        if let priority { job.priority = priority }
-        job.attemptsMax = maxAttempts
-        job.backoff = backoff.map { .fixed($0 == "fixed 1h" ? .hours(1) : .milliseconds(100)) }
-        job.deadline = deadlineMs.map { .milliseconds($0) }
-        job.expiry = expiresInMs.map { .after(.milliseconds($0)) }
+    var options: JobOptions {
         let debounce = debounceMs.map {
             JobGroup.Debounce(quietTime: .milliseconds($0), delayMax: debounceMaxMs.map { .milliseconds($0) })
         }
-        job.group = group.map { JobGroup($0, onFailure: groupFailure == "skip" ? .skip : .block, debounce: debounce) }
+        var options = JobOptions(
+            attemptsMax: maxAttempts, priority: priority, subject: subject, run: run, replyTo: replyTo,
+            correlationID: correlationId)
+        options.backoff = backoff.map { .fixed($0 == "fixed 1h" ? .hours(1) : .milliseconds(100)) }
+        options.deadline = deadlineMs.map { .milliseconds($0) }
+        options.expiry = expiresInMs.map { .after(.milliseconds($0)) }
+        options.group = group.map {
+            JobGroup($0, onFailure: groupFailure == "skip" ? .skip : .block, debounce: debounce)
+        }
+        return options
     }
 }
 
@@ -175,13 +177,14 @@ private final class Puppet: Sendable {
         case ("signal", _):
             try await context.signal(JobSignal<RawJSON>(name), within: order.ms.map { .milliseconds($0) })
         case ("call", let child?):
-            let undo: Undo<Void>? = try Self.undo(order.undo, in: context)
-            try await context.call(name, child.payload, undo: undo) { job in
-                do { try child.configure(&job) } catch { fatalError("\(error)") }
-            }
+            let undo: Undo<RawJSON>? = try Self.undo(order.undo, in: context)
+            try await context.call(
+                name, JobType(validating: child.type), JSONLiteral(child.payload), key: child.key,
+                options: child.options,
+                undo: undo)
         case ("enqueue", let child?):
-            var job = try Job(child.payload, key: "child")
-            try child.configure(&job)
+            var job = try Job(child.payload, key: child.key ?? "child", options: child.options)
+            job.type = try JobType(validating: child.type)
             let after = (child.after ?? []).map {
                 $0.onFailure == true ? Upstream($0.job, onFailure: true) : Upstream($0.job, always: $0.always == true)
             }

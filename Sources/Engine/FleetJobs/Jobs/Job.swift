@@ -8,31 +8,35 @@ public struct Job: Sendable, Equatable {
     /// The parameters, as JSON text in UTF-8.
     public var payload: [UInt8]
     /// A queue that gets a copy of the result. The result is always published to the exchange `gaia.results`.
-    public var replyTo: String?
+    package var replyTo: String?
     /// Copied into the result. If nil, the result has the key instead.
-    public var correlationID: String?
+    package var correlationID: String?
     /// The user or group that the job is for. Events name it.
-    public var subject: String?
+    package var subject: String?
     /// The W3C trace context of the caller.
     public var traceparent: String?
     /// How long the job may take in total, including all retries. The time runs from the first claim. Nil means no limit.
     /// The type's timeout still applies to each attempt.
-    public var deadline: Duration?
+    package var deadline: Duration?
     /// When the job expires if it has not started. Nil means never.
-    public var expiry: JobExpiry?
+    package var expiry: JobExpiry?
     /// The maximum number of attempts. If nil, the type's retry policy decides.
-    public var attemptsMax: Int?
+    package var attemptsMax: Int?
     /// The pauses between attempts. If nil, the type's retry policy decides.
-    public var backoff: Backoff?
+    package var backoff: Backoff?
     /// From -100 to 100. Of the waiting jobs of a subsystem, those with the highest priority start first. Any value but 0 needs a
     /// subsystem in the mode `fair`.
-    public var priority = 0 { didSet { priorityMark.isSet = true } }
+    package var priority = 0 { didSet { priorityMark.isSet = true } }
     /// A called child inherits its priority, unless one was set. That can be 0.
     var priorityMark = Mark()
     /// The jobs of a group run one at a time, in the order of their arrival. It needs a subsystem in the mode `fair`.
-    public var group: JobGroup?
+    package var group: JobGroup?
     /// The name of the run that the job belongs to. The jobs that it enqueues or calls inherit it, unless they are debounced.
-    public var run: String?
+    package var run: String?
+    /// How long to wait before the job runs. This and `after` are not part of a job's message: only a ``JobDocument`` has them.
+    package var delay: Duration?
+    /// The jobs that it waits for.
+    package var after: [Upstream] = []
     /// The name of the program that publishes the job.
     public var producer: String?
 
@@ -65,10 +69,18 @@ public struct Job: Sendable, Equatable {
         self.producer = producer
     }
 
-    /// Creates a job from typed parameters.
+    /// Creates a job from typed parameters, for ``JobContext/enqueue(_:after:before:always:onFailure:)``.
     ///
     /// - Throws: `EncodingError` if the parameters cannot be written as JSON.
-    public init<Parameters: JobParameters>(
+    public init<Parameters: JobParameters>(_ parameters: Parameters, key: String, options: JobOptions = JobOptions())
+        throws
+    {
+        try self.init(parameters, key: key, replyTo: nil)
+        self.options = options
+    }
+
+    @_disfavoredOverload
+    package init<Parameters: JobParameters>(
         _ parameters: Parameters, key: String, replyTo: String? = nil, correlationID: String? = nil,
         subject: String? = nil
     ) throws {

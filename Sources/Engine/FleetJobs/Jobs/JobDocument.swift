@@ -19,11 +19,11 @@ public struct JobDocument: Sendable, Equatable {
     /// The payload as the text of ``RawJSON``.
     public let payload: String
     /// How long to wait before the job runs. Nil means no delay.
-    public let delay: Duration?
+    public var delay: Duration? { job.delay }
     /// When the schedule is due. Nil for a single job.
     public let cron: CronRequest?
     /// The jobs that it waits for.
-    public let after: [Upstream]
+    public var after: [Upstream] { job.after }
 
     /// The longest delay: ten years. A longer one is probably a mistake in the unit.
     package static let delayMax: Duration = .seconds(10 * 365 * 86_400)
@@ -31,9 +31,9 @@ public struct JobDocument: Sendable, Equatable {
     package init(job: Job, payload: String, delay: Duration?, cron: CronRequest? = nil, after: [Upstream] = []) {
         self.job = job
         self.payload = payload
-        self.delay = delay
         self.cron = cron
-        self.after = after
+        self.job.delay = delay
+        self.job.after = after
     }
 
     /// Whether the job is due now. Otherwise it is stored in the ledger until it is due.
@@ -105,7 +105,6 @@ public struct JobDocument: Sendable, Equatable {
         let delayMax = Int(Self.delayMax.milliseconds)
         let delay = try fields.integer("delay_ms", 0...delayMax)
         self.payload = String(Substring(payload))
-        self.delay = delay.map { .milliseconds($0) }
         var job = Job(
             type: type, key: key, payload: Array(payload), replyTo: try fields.string("reply_to"),
             correlationID: try fields.string("correlation_id"), subject: try fields.string("subject"),
@@ -122,13 +121,14 @@ public struct JobDocument: Sendable, Equatable {
             onFailure: fields.string("group_failure"),
             debounce: fields.integer("debounce_ms", debounceTimes).map { .milliseconds($0) },
             debounceMax: fields.integer("debounce_max_ms", debounceTimes).map { .milliseconds($0) })
-        self.job = job
         for (name, value) in [
             ("reply_to", job.replyTo), ("correlation_id", job.correlationID), ("subject", job.subject),
         ] {
             if let value, let flaw = Job.flaw(inShortText: value) { throw InvalidJobDocument("'\(name)' \(flaw)") }
         }
-        after = if let text = fields["after"] { try Upstream.list(compact: text) } else { [] }
+        job.delay = delay.map { .milliseconds($0) }
+        if let text = fields["after"] { job.after = try Upstream.list(compact: text) }
+        self.job = job
         cron = if let text = fields["cron"] { try CronRequest(compact: text) } else { nil }
         if cron != nil { try Self.checkSchedule(fields, key) }
         if let flaw = flawInOrder { throw InvalidJobDocument(flaw) }

@@ -57,6 +57,7 @@ extension Job {
             throw InvalidJobDocument("a rule for a failure in a group needs a group; name one")
         }
         self.priority = priority ?? 0
+        priorityMark.isSet = priority != nil
         group = name.map {
             JobGroup($0, onFailure: rule, debounce: debounce.map { .init(quietTime: $0, delayMax: debounceMax) })
         }

@@ -61,37 +61,40 @@ extension JobContext {
     /// Enqueues a child job and waits for it, as ``sleep(_:for:formerly:isInserted:)`` waits for a time.
     ///
     /// ```swift
-    /// let label = try await context.call("ship", Ship(order)) { $0.attemptsMax = 3 }
+    /// let label = try await context.call("ship", Ship(order), options: JobOptions(attemptsMax: 3))
     /// ```
     ///
     /// - Parameters:
     ///   - name: the name of this step.
     ///   - parameters: the child's input. The child passes the middleware of this job's definition.
+    ///   - key: by default it is made from this job and the step. If you give the key of a job that exists with the same payload, the
+    ///     call waits for that job.
+    ///   - options: how the child runs. It has this job's priority, subject and run, unless you set them. `delay` and `after` are errors.
     ///   - formerly: the name that this step had before a deploy.
     ///   - isInserted: says that a deploy has put this step before others.
     ///   - undo: takes the call back if the job winds down after the child has succeeded.
-    ///   - configure: sets the child's options. Its key is made from this job and the step. If you set the key of a job that exists
-    ///     with the same payload, the call waits for that job. The child has this job's priority, unless you set one.
     /// - Returns: the child's output.
     /// - Throws: ``StepError/callFailed(step:state:code:message:)``, and the errors of ``sleep(_:for:formerly:isInserted:)``.
     @discardableResult
     public func call<Parameters: JobParameters>(
-        _ name: String, _ parameters: Parameters, formerly: String? = nil, isInserted: Bool = false,
-        undo: Undo<Parameters.Output>? = nil, configure: (inout Job) -> Void = { _ in }
+        _ name: String, _ parameters: Parameters, key: String? = nil, options: JobOptions = JobOptions(),
+        formerly: String? = nil, isInserted: Bool = false, undo: Undo<Parameters.Output>? = nil
     ) async throws -> Parameters.Output where Parameters.Output: Decodable {
         let declaration = StepDeclaration(
             name: name, formerly: formerly, isInserted: isInserted, undo: undo?.bound(to: self))
-        return try await call(declaration, configure) { try Job(calling: parameters, key: $0) }
+        return try await call(declaration, key: key, options: options) { try Job(calling: parameters, key: $0) }
     }
 
     /// Calls a job whose type declares no output.
     public func call<Parameters: JobParameters>(
-        _ name: String, _ parameters: Parameters, formerly: String? = nil, isInserted: Bool = false,
-        undo: Undo<Void>? = nil, configure: (inout Job) -> Void = { _ in }
+        _ name: String, _ parameters: Parameters, key: String? = nil, options: JobOptions = JobOptions(),
+        formerly: String? = nil, isInserted: Bool = false, undo: Undo<Void>? = nil
     ) async throws where Parameters.Output == Void {
         let declaration = StepDeclaration(
             name: name, formerly: formerly, isInserted: isInserted, undo: undo?.bound(to: self) { _, _ in })
-        let _: RawJSON = try await call(declaration, configure) { try Job(calling: parameters, key: $0) }
+        let _: RawJSON = try await call(declaration, key: key, options: options) {
+            try Job(calling: parameters, key: $0)
+        }
     }
 
     /// Calls a job by the name of its type, such as a built-in job or one that is written in another language.
@@ -106,35 +109,37 @@ extension JobContext {
     ///   - type: the child's type.
     ///   - payload: the child's input. Only the worker that gets the child checks it.
     ///   - output: has the members of the child's output that you need.
+    ///   - key: the child's key, as in the other calls.
+    ///   - options: how the child runs, as in the other calls.
     ///   - formerly: the name that this step had before a deploy.
     ///   - isInserted: says that a deploy has put this step before others.
     ///   - undo: takes the call back if the job winds down after the child has succeeded.
-    ///   - configure: sets the child's options, as in the other calls.
     @discardableResult
     public func call<Output: Decodable>(
-        _ name: String, _ type: JobType, _ payload: JSONLiteral, as output: Output.Type, formerly: String? = nil,
-        isInserted: Bool = false, undo: Undo<Output>? = nil,
-        configure: (inout Job) -> Void = { _ in }
+        _ name: String, _ type: JobType, _ payload: JSONLiteral, as output: Output.Type, key: String? = nil,
+        options: JobOptions = JobOptions(), formerly: String? = nil,
+        isInserted: Bool = false, undo: Undo<Output>? = nil
     ) async throws -> Output {
         let declaration = StepDeclaration(
             name: name, formerly: formerly, isInserted: isInserted, undo: undo?.bound(to: self))
-        return try await call(declaration, configure) { try Job(calling: type, payload, key: $0) }
+        return try await call(declaration, key: key, options: options) { try Job(calling: type, payload, key: $0) }
     }
 
     /// Calls a job by the name of its type, and returns its output as it is.
     @discardableResult
     public func call(
-        _ name: String, _ type: JobType, _ payload: JSONLiteral, formerly: String? = nil, isInserted: Bool = false,
-        undo: Undo<RawJSON>? = nil, configure: (inout Job) -> Void = { _ in }
+        _ name: String, _ type: JobType, _ payload: JSONLiteral, key: String? = nil, options: JobOptions = JobOptions(),
+        formerly: String? = nil, isInserted: Bool = false,
+        undo: Undo<RawJSON>? = nil
     ) async throws -> RawJSON {
         try await call(
-            name, type, payload, as: RawJSON.self, formerly: formerly, isInserted: isInserted, undo: undo,
-            configure: configure)
+            name, type, payload, as: RawJSON.self, key: key, options: options, formerly: formerly,
+            isInserted: isInserted, undo: undo)
     }
 
-    /// - Parameter makeChild: gets the default key.
+    /// - Parameter makeChild: gets the child's key.
     func call<Output: Decodable>(
-        _ declaration: StepDeclaration, _ configure: (inout Job) -> Void, makeChild: (_ key: String) throws -> Job
+        _ declaration: StepDeclaration, key: String?, options: JobOptions, makeChild: (_ key: String) throws -> Job
     ) async throws -> Output {
         let (name, output) = try await steps(for: declaration.name).wait(declaration, kind: .call) { name, write in
             func invalid(_ reason: String) -> StepError {
@@ -142,8 +147,10 @@ extension JobContext {
             }
             let defaultKey = "call/\(identity)/\(name)"
             var child: Job
-            do { child = try makeChild(defaultKey) } catch { throw invalid("the parameters are not valid: \(error)") }
-            configure(&child)
+            do { child = try makeChild(key ?? defaultKey) } catch {
+                throw invalid("the parameters are not valid: \(error)")
+            }
+            child.options = options
             var answer = StepAnswer.waiting
             try await middleware[...].send([child], invalid: invalid) { jobs in
                 let document: String
@@ -158,10 +165,10 @@ extension JobContext {
 
     /// Leaves the default key out. The ledger makes it, because it shortens long keys and gives a repeated call a new child.
     private static func document(of child: Job, _ defaultKey: String) throws -> String {
-        if let flaw = child.flawInOrder { throw InvalidJobDocument(flaw) }
         let hasKey = ExactText(child.key) != ExactText(defaultKey)
-        let document = JobDocument(job: child, payload: try RawJSON(child.payload).text, delay: nil)
-        _ = try JobDocument(Array(document.with { if !hasKey { $0.key = "child" } }.line.utf8))
+        var child = child
+        if !hasKey { child.key = "child" }
+        let document = try child.document(for: .call)
         return document.line(hasKey: hasKey, hasPriority: child.priorityMark.isSet)
     }
 }

@@ -32,14 +32,15 @@ public struct Undo<Value>: Sendable {
     /// An undo that calls a job.
     ///
     /// - Parameters:
+    ///   - key: the child's key. By default it is made from the job and the step.
+    ///   - options: how the child runs, as in a call of the handler.
     ///   - parameters: makes the child's input from the result of the step.
-    ///   - configure: sets the child's options.
     public static func call<Parameters: JobParameters>(
-        _ parameters: @escaping @Sendable (Value) throws -> Parameters,
-        configure: @escaping @Sendable (inout Job) -> Void = { _ in }
+        key: String? = nil, options: JobOptions = JobOptions(),
+        _ parameters: @escaping @Sendable (Value) throws -> Parameters
     ) -> Undo {
         Undo { context, name, value in
-            let _: RawJSON = try await context.call(StepDeclaration(name: name), configure) { key in
+            let _: RawJSON = try await context.call(StepDeclaration(name: name), key: key, options: options) { key in
                 try Job(calling: parameters(try value()), key: key)
             }
         }
@@ -47,11 +48,11 @@ public struct Undo<Value>: Sendable {
 
     /// An undo that calls a job by the name of its type.
     public static func call(
-        _ type: JobType, _ payload: @escaping @Sendable (Value) throws -> JSONLiteral,
-        configure: @escaping @Sendable (inout Job) -> Void = { _ in }
+        _ type: JobType, key: String? = nil, options: JobOptions = JobOptions(),
+        _ payload: @escaping @Sendable (Value) throws -> JSONLiteral
     ) -> Undo {
         Undo { context, name, value in
-            let _: RawJSON = try await context.call(StepDeclaration(name: name), configure) { key in
+            let _: RawJSON = try await context.call(StepDeclaration(name: name), key: key, options: options) { key in
                 try Job(calling: type, payload(try value()), key: key)
             }
         }

@@ -220,8 +220,9 @@ extension JobContext {
     /// While the job winds down, only an undo can enqueue jobs. In the handler itself this does nothing then.
     ///
     /// - Parameters:
-    ///   - jobs: any number. They pass the middleware of this job's definition, and get the trace context of this job.
-    ///   - after: the jobs that each of them waits for.
+    ///   - jobs: any number. They pass the middleware of this job's definition, and get the trace context of this job. They can have
+    ///     all options but `delay`.
+    ///   - after: the jobs that each of them waits for, in addition to those in its options.
     ///   - next: a job, as `SUBSYSTEM/KEY`, that must wait for these jobs. It must already wait for the running job, directly or
     ///     through others. That is what keeps it from starting too early.
     ///   - always: whether any end of these jobs is enough for `next`.
@@ -242,16 +243,21 @@ extension JobContext {
             do {
                 if let next { identity = try Upstream.identity(next) }
                 for job in jobs {
-                    if let flaw = job.flawInOrder { throw InvalidJobDocument("\(job.identity): \(flaw)") }
-                    documents.append(JobDocument(job: job, payload: try RawJSON(job.payload).text, delay: nil))
+                    do { documents.append(try job.document(for: .enqueue)) } catch {
+                        throw InvalidJobDocument("\(job.identity): \(error)")
+                    }
                 }
             } catch {
                 throw WorkflowError.invalid("no job was enqueued: \(error)")
             }
-            for start in stride(from: 0, to: documents.count, by: Self.jobsPerWrite) {
-                let part = Array(documents[start...].prefix(Self.jobsPerWrite))
+            // The jobs of one write wait for the same jobs. They keep their order, because they can be in a group.
+            var rest = documents[...]
+            while let own = rest.first?.after {
+                let part = rest.prefix(Self.jobsPerWrite).prefix { $0.after == own }
+                rest = rest.dropFirst(part.count)
                 try await ledger.enqueue(
-                    part, after: after, before: identity, always: always, onFailure: onFailure, by: self)
+                    part.map { document in document.with { $0.after = [] } }, after: after + own, before: identity,
+                    always: always, onFailure: onFailure, by: self)
             }
         }
     }

@@ -29,6 +29,8 @@ class Options(TypedDict, total=False):
     attempts: int
     backoff: str
     after: Sequence[Dependency]
+    reply_to: str
+    correlation_id: str
 
 
 def always(job: str) -> Dependency:
