@@ -51,14 +51,22 @@ private let source = """
 
 @Suite("What the compiler says to a user", .timeLimit(.minutes(30)))
 struct CompilerTests {
+    /// The compiler that has built the modules. It need not be in `PATH`, but it is beside the runtime that this process has loaded.
+    private func compiler() throws -> String {
+        let words = try String(contentsOfFile: "/proc/self/maps", encoding: .utf8).split(whereSeparator: \.isWhitespace)
+        let suffix = "/lib/swift/linux/libswiftCore.so"
+        let runtime = try #require(words.first { $0.hasSuffix(suffix) })
+        return "\(runtime.dropLast(suffix.count))/bin/swiftc"
+    }
+
     @Test("A wrong output or a wrong payload of a signal is an error in its line")
     func mistakes() async throws {
         let file = FileManager.default.temporaryDirectory.appendingPathComponent("mistakes-\(UUID()).swift")
         try source.write(to: file, atomically: false, encoding: .utf8)
         defer { try? FileManager.default.removeItem(at: file) }
         let modules = URL(fileURLWithPath: try Program.lab).deletingLastPathComponent().path + "/Modules"
-        let arguments = ["swiftc", "-typecheck", "-swift-version", "6", "-I", modules, file.path]
-        let output = try await Program.run("/usr/bin/env", arguments).output
+        let arguments = ["-typecheck", "-swift-version", "6", "-I", modules, file.path]
+        let output = try await Program.run(compiler(), arguments).output
         let messages = output.components(separatedBy: "\n").filter { !$0.contains(": note: ") }
         for (index, line) in source.components(separatedBy: "\n").enumerated() {
             let found = messages.filter { $0.hasPrefix("\(file.path):\(index + 1):") }
