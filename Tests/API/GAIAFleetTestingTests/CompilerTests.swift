@@ -53,7 +53,8 @@ private let source = """
 struct CompilerTests {
     /// The compiler that has built the modules. It need not be in `PATH`, but it is beside the runtime that this process has loaded.
     private func compiler() throws -> String {
-        let words = try String(contentsOfFile: "/proc/self/maps", encoding: .utf8).split(whereSeparator: \.isWhitespace)
+        let maps = try FileHandle(forReadingFrom: URL(fileURLWithPath: "/proc/self/maps")).readToEnd() ?? Data()
+        let words = String(decoding: maps, as: UTF8.self).split(whereSeparator: \.isWhitespace)
         let suffix = "/lib/swift/linux/libswiftCore.so"
         let runtime = try #require(words.first { $0.hasSuffix(suffix) })
         return "\(runtime.dropLast(suffix.count))/bin/swiftc"
