@@ -166,7 +166,8 @@ package final class Dispatcher: Service {
         var database = configuration.database
         database.applicationName = "gaia leadership"
         let leadership = Leadership(
-            store: store, name: configuration.name, logger: logger, duties: try duties + configuration.duties(context),
+            store: store, name: configuration.name, payloadBytesMax: configuration.payloadBytesMax, logger: logger,
+            duties: try duties + configuration.duties(context),
             record: record, connection: PostgresDedicated(configuration: database, logger: logger),
             hasBroker: { [publisher] in publisher.isConnected })
         @Sendable func followNotifications() async {

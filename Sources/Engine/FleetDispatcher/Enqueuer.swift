@@ -11,7 +11,7 @@ extension EnqueueResult {
     fileprivate mutating func note(_ answer: ScheduleAnswer, of document: JobDocument) {
         switch answer {
         case .scheduled: status = .scheduled
-        case .duplicate(let state): (status, message) = (.duplicate, "the job is \(state.rawValue)")
+        case .duplicate(let state): (status, jobState, message) = (.duplicate, state, "the job is \(state.rawValue)")
         case .conflict:
             status = .conflict
             message =

@@ -18,6 +18,8 @@ import PostgresClient
 struct Leadership: Sendable {
     let store: FleetStore
     let name: String
+    /// It is stored with the term, so that SQL can refuse a larger payload.
+    let payloadBytesMax: Int
     let logger: Logger
     let duties: [Duty]
     let record: LeadershipRecord
@@ -112,13 +114,15 @@ struct Leadership: Sendable {
         guard let session else {
             guard let ended = try await store.endedTerm() else { return nil }
             let mayHaveLost = try await mayHaveLostCommits()
-            return try await store.leaseTerm(name: name, after: ended).map { ($0, mayHaveLost) }
+            return try await store.leaseTerm(name: name, payloadBytesMax: payloadBytesMax, after: ended).map {
+                ($0, mayHaveLost)
+            }
         }
         guard try await FleetStore.takeLeadership(on: session) else { return nil }
         let mayHaveLost = try await mayHaveLostCommits()
         try await connection.listen(
             to: [FleetStore.scheduledJobsChannel, FleetStore.outboxChannel, FleetStore.wakeChannel], on: session)
-        return (try await FleetStore.beginTerm(name: name, on: session), mayHaveLost)
+        return (try await FleetStore.beginTerm(name: name, payloadBytesMax: payloadBytesMax, on: session), mayHaveLost)
     }
 
     /// Another dispatcher can have noticed it first.

@@ -64,6 +64,7 @@ final class JobAPI: WebPart {
             ForgetPerson.self, LiftErasure.self,
             ListJobs.self, FindJobs.self, ExplainJob.self, CancelJob.self, RetryJob.self, PlanJobRetry.self,
             ListFailures.self, SignalJob.self, ListSteps.self, ListLog.self, ResolveJob.self, RunJobNow.self,
+            RescheduleJob.self,
             CountBulkAction.self, ListBulkActions.self, ShowBulkAction.self, StartBulkAction.self,
             ContinueBulkAction.self, StopBulkAction.self,
             ListRuns.self, ShowRun.self, CancelRun.self, RetryRun.self, PlanRunRetry.self,

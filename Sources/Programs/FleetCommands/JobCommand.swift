@@ -13,7 +13,7 @@ struct JobCommand: AsyncParsableCommand {
         subcommands: [
             List.self, Show.self, Steps.self, Logs.self, Explain.self, Tree.self, Cancel.self, Signal.self,
             Resolve.self,
-            Retry.self, RunNow.self, Wake.self, Lost.self,
+            Retry.self, RunNow.self, Reschedule.self, Wake.self, Lost.self,
         ])
 
     /// `gaia job list`

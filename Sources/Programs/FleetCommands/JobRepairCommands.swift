@@ -138,6 +138,34 @@ extension JobCommand {
         }
     }
 
+    /// `gaia job reschedule`
+    struct Reschedule: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            commandName: "reschedule", abstract: "Move a delayed job or a retry to another time.",
+            discussion: """
+                A job that waits for other jobs still waits for them. Exit status 66 if no job has this key, 65 if the job is \
+                due, runs, waits in a step or has ended.
+                """)
+
+        @OptionGroup var settings: SettingsOptions
+        @OptionGroup var job: JobArgument
+        @Option(help: ArgumentHelp("When the job is due, such as 2027-01-31T08:00:00Z.", valueName: "time"))
+        var at: String?
+        @Option(duration: "How long from now the job waits.")
+        var delay: Duration?
+
+        func validate() throws {
+            guard (at == nil) != (delay == nil) else { throw ValidationError("give either --at or --delay") }
+        }
+
+        func run() async throws {
+            let loaded = try settings.load()
+            let identity = try await job.find(loaded)
+            let moved = try await loaded.perform(RescheduleJob(identity, to: at, after: delay))
+            Terminal.print("\(identity) is due at \(moved.notBefore)")
+        }
+    }
+
     /// `gaia job resolve`
     struct Resolve: AsyncParsableCommand {
         static let configuration = CommandConfiguration(

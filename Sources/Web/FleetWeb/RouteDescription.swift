@@ -75,6 +75,9 @@ extension JSONSchema {
                 ["key_conflict", "invalid_job", "not_enqueued", "not_confirmed", "late_request", "request_id_reused"],
                 "Only if the job was refused."),
             "message": .string("The reason, if the status alone does not say it."),
+            "job_state": .cases(
+                of: JobState.self,
+                "For a `duplicate`: the state of the job that has the key. That job keeps its own options."),
             "next_at": .string("The next tick of a schedule."),
         ]
     ).closed.named("EnqueueResult")

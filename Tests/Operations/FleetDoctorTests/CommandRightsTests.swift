@@ -144,8 +144,9 @@ private struct Bench {
 
     /// Whether the command had the permissions it needs. Some commands find nothing to work on here.
     static func isDone(_ command: String, _ status: ChildProcess.ExitStatus) -> Bool {
-        if ["gaia job resolve", "gaia job run-now", "gaia job wake", "gaia backlog skip"].contains(
-            where: command.hasPrefix)
+        if ["gaia job resolve", "gaia job run-now", "gaia job reschedule", "gaia job wake", "gaia backlog skip"]
+            .contains(
+                where: command.hasPrefix)
         {
             return status == .exited(65)
         }

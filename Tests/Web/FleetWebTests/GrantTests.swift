@@ -103,6 +103,10 @@ struct GrantTests {
         ("POST /v1/jobs", "/v1/jobs", workJSON("new"), "enqueue:test.work.v1"),
         ("DELETE /v1/jobs/{subsystem}/{key}", "/v1/jobs/test/k", nil, "cancel:test"),
         ("POST /v1/jobs/{subsystem}/{job}/signals", "/v1/jobs/test/k/signals", #"{"name": "go"}"#, "signal:test"),
+        (
+            "POST /v1/jobs/{subsystem}/{key}/reschedule", "/v1/jobs/test/k/reschedule", #"{"delay_ms": 1}"#,
+            "cancel:test"
+        ),
         ("POST /v1/runs/{name}/cancel", "/v1/runs/r/cancel", "{}", "cancel:*"),
         ("POST /v1/events", "/v1/events?topic=news", "{}", "publish:news"),
         ("POST /v1/workers", "/v1/workers", #"{"name": "w", "host": "h", "subsystems": ["demo"]}"#, "work:demo@w"),

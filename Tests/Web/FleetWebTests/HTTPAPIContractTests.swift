@@ -12,7 +12,7 @@ struct HTTPAPIContractTests {
     @Test(
         "Requests generated from the document, valid and invalid, get the documented responses", .long,
         arguments: [
-            (["jobs", "schedules", "registry", "service"], 23), (["workers", "handlers"], 22), (["control"], 21),
+            (["jobs", "schedules", "registry", "service"], 24), (["workers", "handlers"], 22), (["control"], 21),
             (["runs"], 5), (["bulk"], 6), (["memories"], 8),
         ])
     func schemathesis(tags: [String], operations: Int) async throws {

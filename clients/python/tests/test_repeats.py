@@ -152,6 +152,11 @@ class Cases:
             lambda: self.worker.report("snooze", self.worker.claim(), for_ms=3_600_000),
         )
 
+    def reschedule(self) -> Case:
+        self.send(delay_ms=3_600_000)
+        path, state = f"{self.job}/reschedule", self.of_job("not_before > now() + interval '1 day'")
+        return Case(("POST", path, {"delay_ms": 172_800_000}), state, ("POST", path, {"delay_ms": 3_600_000}))
+
     def skipJob(self) -> Case:
         state = f"select from gaia.backlog where key = '{self.name}k' and state = 'blocked'"
         self.send(group=self.name)

@@ -97,6 +97,8 @@ def test_a_job_exists_only_after_the_commit_and_has_the_same_options_as_over_htt
             async with connect(driver, rig.servers.database_url) as (transaction, commit):
                 kept = await send(rig, driver, transaction, key, group=key, **common, **options)
                 assert kept.record() is None
+                again = await send(rig, driver, transaction, key, group=key, **common, **options)
+                assert (kept.arrival, again.arrival) == ("new", "repeated")
                 await finish(commit())
             twin = await send(rig, driver, None, f"{key} twin", group=f"{key} twin", **common, **options)
             assert stored(kept) == stored(twin)
@@ -218,6 +220,23 @@ def test_a_delay_and_an_expiry_count_from_the_send(rig: Rig) -> None:
         "select not_before, expires_at from gaia.job where key = 'delayed' and subsystem = %s", rig.subsystem
     )
     assert before + HOUR < due < before + 2 * HOUR < expiry
+
+
+def test_a_payload_that_is_too_large_is_refused(rig: Rig) -> None:
+    echo = rig.fleet.type(f"{rig.subsystem}.echo.v1")
+    echo.send({}, key="leader", delay=timedelta(milliseconds=1)).result(PATIENCE)  # Now a dispatcher leads.
+    with psycopg.connect(rig.servers.database_url) as connection, pytest.raises(psycopg.DataError, match="payload_bytes"):
+        echo.send({"text": "x" * 2_000_000}, key="large", transaction=connection)
+
+
+def test_a_repeat_says_so_and_a_handle_moves_the_job(rig: Rig) -> None:
+    echo = rig.fleet.type(f"{rig.subsystem}.echo.v1")
+    first, again = (echo.send({}, key="moved", delay=delay) for delay in (HOUR, 2 * HOUR))
+    assert (first.arrival, again.arrival, again.repeated_state) == ("new", "repeated", "scheduled")
+    again.reschedule(datetime(2020, 1, 1, tzinfo=UTC))
+    first.result(PATIENCE)
+    with pytest.raises(FleetError, match="cannot be moved"):
+        first.reschedule(HOUR)
 
 
 def test_the_package_imports_no_driver() -> None:

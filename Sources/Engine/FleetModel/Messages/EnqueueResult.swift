@@ -23,6 +23,8 @@ package struct EnqueueResult: Sendable, Equatable {
     package var status: Status
     /// The reason, if the status alone does not say it.
     package var message: String?
+    /// For a duplicate: the state of the job that has the key, if the ledger has that job.
+    package var jobState: JobState?
     /// The next tick of a schedule, as ISO 8601 in UTC.
     package var nextAt: String?
     /// Replaces `invalid_job` as its ``code``.
@@ -39,6 +41,7 @@ package struct EnqueueResult: Sendable, Equatable {
     /// Reads what the fleet has answered for a job.
     package init(_ job: Job, answer: RawJSON) {
         self.init(job, Status(rawValue: answer["status"]?.string ?? "") ?? .unknown, answer["message"]?.string)
+        jobState = JobState(rawValue: answer["job_state"]?.string ?? "")
     }
 
     /// The answer for a job that could not be read. It has the job's key if that is valid.
@@ -71,6 +74,7 @@ package struct EnqueueResult: Sendable, Equatable {
             json.member("status", status.rawValue)
             if let code { json.member("code", code) }
             if let message { json.member("message", message) }
+            if let jobState, status == .duplicate { json.member("job_state", jobState.rawValue) }
             if let nextAt { json.member("next_at", nextAt) }
         }.text
     }

@@ -234,6 +234,9 @@ begin
             select from gaia.calls_of(existing.subsystem, existing.key) step
             where step.state in ('waiting', 'again') and (step.subsystem, step.key) <> (caller.subsystem, caller.key)
               and gaia.is_unfinished(step.subsystem, step.key)));
+        if is_own then
+            perform gaia.check_payload_size(child -> 'payload');
+        end if;
         perform gaia.revive_child(caller, existing, child, is_again, is_own);
     end if;
     if caller.priority <> 0 and gaia.is_fair(child_subsystem) then

@@ -71,6 +71,21 @@ extension FleetStore {
         try await pool.execute(SQL.runNow(subsystem: identity.subsystem, key: identity.key))
     }
 
+    /// Moves a job that waits for a time or for other jobs. For any other job, the error says why it cannot move.
+    ///
+    /// - Parameters:
+    ///   - time: in milliseconds since 1970.
+    ///   - delay: from now. It applies if there is no `time`.
+    /// - Returns: when the job is due, as ISO 8601 in UTC; nil if there is no such job.
+    package func reschedule(_ identity: JobIdentity, to time: Int64? = nil, after delay: Duration = .zero) async throws
+        -> String?
+    {
+        try await pool.execute(
+            SQL.reschedule(
+                subsystem: identity.subsystem, key: identity.key, at: time.map(PostgresTimestamp.init(milliseconds:)),
+                delay: delay))
+    }
+
     /// Makes a job that waits in steps due now. Its waits stay open.
     ///
     /// - Returns: false if the job does not wait in a step.

@@ -191,6 +191,45 @@ begin
     return true;
 end $$;
 
+-- Moves a job that is delayed, or waits for its next attempt, to another time. A time in the past means now. A job that waits for other
+-- jobs still waits for them, and does not start before this time either. Returns the time, or null if there is no such job.
+--   select gaia.reschedule('shop', 'reminder-17', now() + interval '2 days');
+-- Raises invalid_parameter_value (22023) if the job cannot move, and says why.
+create or replace function gaia.reschedule(the_subsystem text, the_key text, wanted timestamptz) returns timestamptz
+language plpgsql as $$
+declare
+    the_job constant text := the_subsystem || '/' || the_key;
+    due constant timestamptz := greatest(wanted, now());
+    locked gaia.job;
+    flaw text;
+begin
+    select * into locked from gaia.job where subsystem = the_subsystem and key = the_key for no key update;
+    if not found then
+        return null;
+    end if;
+    flaw := case
+        when locked.state = 'cancelled' then 'it is cancelled; send a job with a new key, or first retry it: '
+            || gaia.shell_command('gaia job retry %s', the_job)
+        when locked.finished_at is not null then format('it has ended as %s; to run it again, send a job with a new key', locked.state)
+        when locked.ends_as is not null then 'it is ending; to run it again, send a job with a new key'
+        when locked.state = 'running' then 'it is running'
+        when locked.waits_for = 'step' then 'it waits in a step, and its handler decides how long; see: '
+            || gaia.shell_command('gaia job explain %s', the_job)
+        when locked.state = 'queued' or locked.not_before <= now()
+            then 'it is due, so a worker can start it at any moment; cancel it, and send a job with a new key'
+        when due >= locked.deadline_at then format('its deadline is at %s; choose an earlier time', gaia.time_text(locked.deadline_at))
+        when due >= locked.expires_at and locked.claimed_at is null
+            then format('it expires at %s; choose an earlier time', gaia.time_text(locked.expires_at)) end;
+    if flaw is not null then
+        raise exception '% cannot be moved: %', the_job, flaw using errcode = 'invalid_parameter_value';
+    elsif locked.waits_for = 'jobs' then
+        update gaia.job set due_at = due where subsystem = the_subsystem and key = the_key;
+    else
+        perform gaia.make_due(the_subsystem, the_key, due);
+    end if;
+    return due;
+end $$;
+
 -- Whether a job waits in a step, so that gaia.wake_now can replay it. A job whose end is decided runs no more of its handler.
 create or replace function gaia.can_wake_now(job gaia.job) returns boolean
 language sql stable as $$ select (job.waits_for = 'step' and job.ends_as is null) is true $$;

@@ -53,5 +53,10 @@ select gaia.cancel(@subsystem, @key, @reason);
 -- name: runNow :one
 select gaia.run_now(@subsystem, @key);
 
+-- name: reschedule :one
+-- null: @at, due
+-- Moves a job to the time @at, or if that is null, to the end of the delay. The database's clock then says when the delay begins.
+select gaia.time_text(gaia.reschedule(@subsystem, @key, coalesce(@at::timestamptz, now() + gaia.from_ms(@delay_ms::int8)))) as due;
+
 -- name: wakeNow :one
 select gaia.wake_now(@subsystem, @key);

@@ -6,8 +6,8 @@
 --   select gaia.enqueue('api.request.v1', '{"url": "http://…"}', 'order-19', group_name => 'customer-7', priority => 5);
 -- Returns 'scheduled', or 'duplicate' if the same job exists already. Errors:
 -- - unique_violation (23505): a different job has the same key.
--- - invalid_parameter_value (22023): the type or the key is malformed, or the fleet does not know the type. An unknown type is an error
---   and not a warning, because hardly any program reads warnings, and the job would wait for ever.
+-- - invalid_parameter_value (22023): the type or the key is malformed, the payload is too large, or the fleet does not know the type. An
+--   unknown type is an error and not a warning, because hardly any program reads warnings, and the job would wait for ever.
 -- - insufficient_privilege (42501): the caller is an application, and lacks a grant. See grants.functions.sql.
 create or replace function gaia.enqueue(
     type text, payload jsonb, key text, delay interval default '0', reply_to text default null,
@@ -29,7 +29,37 @@ begin
         select * into refusal from gaia.type_refusal(type);
         raise exception '%', refusal.cause using errcode = 'invalid_parameter_value', hint = refusal.hint;
     end if;
+    if answer = 'scheduled' then
+        perform gaia.check_payload_size(payload);
+    end if;
     return answer;
+end $$;
+
+-- The size that counts for limits.payload_bytes. PostgreSQL prints jsonb with a space after each comma and colon, so [1,2] becomes [1, 2].
+-- These spaces do not count, because a message does not have them. To save time, we subtract them only if that can change the verdict.
+create or replace function gaia.payload_size(payload text, bytes_max bigint) returns bigint
+language plpgsql immutable as $$
+declare
+    outside_strings pg_catalog.text;
+begin
+    if octet_length(payload) <= bytes_max or octet_length(payload) / 2 > bytes_max then
+        return octet_length(payload);
+    end if;
+    outside_strings := regexp_replace(regexp_replace(payload, '\\.', '', 'g'), '"[^"]*"', '', 'g');
+    return octet_length(payload) - octet_length(outside_strings) + octet_length(replace(outside_strings, ' ', ''));
+end $$;
+
+-- Raises an error if the leader would discard a job with this payload as too large. Until a dispatcher has led, we know no limit.
+create or replace function gaia.check_payload_size(payload jsonb) returns void
+language plpgsql stable as $$
+declare
+    bytes_max constant bigint := (select payload_bytes_max from gaia.leader);
+    bytes constant bigint := case when bytes_max is not null then gaia.payload_size(payload::text, bytes_max) end;
+begin
+    if bytes > bytes_max then
+        raise exception 'the payload has % bytes, but at most % are allowed (limits.payload_bytes)', bytes, bytes_max
+            using errcode = 'invalid_parameter_value', hint = 'store large data elsewhere, and let the job fetch it';
+    end if;
 end $$;
 
 -- Raises an error unless the options for priority, group and debounce are valid. `Job.setOrder` in Swift has the same rules.

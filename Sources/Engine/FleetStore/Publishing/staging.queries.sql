@@ -78,12 +78,14 @@ with modes as materialized (
 )
 select due.subsystem, due.key, due.due_at, due.reason, job.type,
     case when job.payload_hash is not null then case when due.is_for_backlog then '' else job.payload end
-        when octet_length(job.payload) > @payload_bytes_max::int8 then left(job.payload, 200) else job.payload end as payload,
+        when gaia.payload_size(job.payload, @payload_bytes_max::int8) > @payload_bytes_max::int8 then left(job.payload, 200)
+        else job.payload end as payload,
     job.reply_to, job.correlation_id, job.subject, job.traceparent,
     -- After a restore, this message can store the job again. It must not become the job of a trusted sender then.
     case when starts_with(job.producer, 'cron ') then job.producer else coalesce(job.sender, job.producer) end as producer, job.backoff,
     case when job.key is not null then job.payload_hash is null end as needs_normalising,
-    octet_length(job.payload)::int8 as bytes, due.is_for_backlog, job.run
+    case when job.payload_hash is null then gaia.payload_size(job.payload, @payload_bytes_max::int8)
+        else octet_length(job.payload) end as bytes, due.is_for_backlog, job.run
 from due left join gaia.job_by_key(due.subsystem, due.key) job on true
 order by due.due_at;
 

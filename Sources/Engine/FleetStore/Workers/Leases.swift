@@ -260,8 +260,11 @@ extension FleetStore {
     }
 
     /// Begins a term. Uses the session that holds the lock, so it fails if that session was lost meanwhile.
-    package static func beginTerm(name: String, on session: PostgresSession) async throws -> Int64 {
-        guard let term = try await session.execute(SQL.beginTerm(name: name, endedTerm: nil)) else {
+    package static func beginTerm(name: String, payloadBytesMax: Int? = nil, on session: PostgresSession) async throws
+        -> Int64
+    {
+        let query = SQL.beginTerm(name: name, endedTerm: nil, payloadBytesMax: payloadBytesMax)
+        guard let term = try await session.execute(query) else {
             throw PostgresError(
                 kind: .decoding, message: "the database has begun no term for the holder of the leader's lock")
         }
@@ -276,8 +279,8 @@ extension FleetStore {
     /// Begins a term without the lock.
     ///
     /// - Returns: nil if another dispatcher was faster.
-    package func leaseTerm(name: String, after ended: Int64) async throws -> Int64? {
-        try await pool.execute(SQL.beginTerm(name: name, endedTerm: ended))
+    package func leaseTerm(name: String, payloadBytesMax: Int? = nil, after ended: Int64) async throws -> Int64? {
+        try await pool.execute(SQL.beginTerm(name: name, endedTerm: ended, payloadBytesMax: payloadBytesMax))
     }
 
     /// - Returns: false if the term has ended.

@@ -5,13 +5,13 @@
 select case when exists (select from gaia.leader where is_leased) then false else pg_try_advisory_lock(@lock_class::int4, 1) end as held;
 
 -- name: beginTerm :optional
--- null: @ended_term
+-- null: @ended_term, @payload_bytes_max
 -- Begins a new leader's term, after which the writes of earlier leaders have no effect. Returns no row if another dispatcher was faster.
 -- @ended_term: null if the dispatcher holds the leader's lock. If it leads without the lock: the term that `SQL.endedTerm` returned.
-insert into gaia.leader (term, name, is_leased) values (1, @name, @ended_term::int8 is not null)
+insert into gaia.leader (term, name, is_leased, payload_bytes_max) values (1, @name, @ended_term::int8 is not null, @payload_bytes_max)
 on conflict (only_row) do update
 set term = leader.term + 1, name = excluded.name, since = now(), renewed_at = now(), is_leased = excluded.is_leased,
-    lacks_broker = false, role = excluded.role
+    lacks_broker = false, role = excluded.role, payload_bytes_max = excluded.payload_bytes_max
 where @ended_term::int8 is null or leader.term = @ended_term::int8 and not leader.is_leased
 returning term;
 

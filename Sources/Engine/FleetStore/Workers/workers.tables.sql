@@ -73,7 +73,9 @@ create table gaia.leader (
     -- True if the leader has lost its connection to the broker. A dispatcher that still has one can then take over.
     lacks_broker boolean not null default false,
     -- Its database role, for gaia doctor.
-    role text not null default session_user
+    role text not null default session_user,
+    -- Its setting limits.payload_bytes. It would discard a job with a larger payload, so gaia.enqueue refuses such a job at once.
+    payload_bytes_max integer
 );
 
 -- A subsystem is a family of types with its own queues.

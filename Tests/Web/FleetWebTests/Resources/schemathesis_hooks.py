@@ -81,6 +81,9 @@ def filter_failure(context, failure, case, response):
     limit_rules = "neither a rate nor a concurrency", "a burst needs a rate", "no effect", "rate must be", "not a valid name of a"
     if response.status_code == 422 and any(map(response.text.count, limit_rules)):
         return False
+    # A job moves either to a time or by a delay, and at most ten years ahead.
+    if case.path.endswith("/reschedule") and response.status_code == 422 and "the new time is not valid" in response.text:
+        return False
     # The name and the key of a signal count bytes.
     if case.path.endswith("/signals") and response.status_code == 422 and "200 bytes" in response.text:
         return False

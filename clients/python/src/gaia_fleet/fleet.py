@@ -9,7 +9,7 @@ import secrets
 import time
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import WRAPPER_ASSIGNMENTS, update_wrapper
 from pathlib import Path
 from typing import Any, Generic, Literal, ParamSpec, Protocol, TypeVar, Unpack, get_type_hints, overload
@@ -30,6 +30,7 @@ T = TypeVar("T")
 P_contra = TypeVar("P_contra", contravariant=True)
 J_contra = TypeVar("J_contra", contravariant=True)
 T_co = TypeVar("T_co", covariant=True)
+Arrival = Literal["new", "repeated", "unknown"]
 
 
 class _Handler(Protocol[P_contra, J_contra, A, T_co]):
@@ -191,11 +192,14 @@ class Fleet:
                 first = refused[0]
                 detail = f"{len(refused)} of {len(jobs)} jobs were not accepted, such as '{first['key']}': {first['message']}"
                 raise FleetError(207, first["code"], detail)
-        return [self._handle(job) for job in jobs]
+        return [self._handle(job, result) for job, result in zip(jobs, results, strict=True)]
 
-    def _handle(self, job: NewJob, in_transaction: bool = False) -> "Handle[Any]":
+    def _handle(self, job: NewJob, answer: dict[str, Any], in_transaction: bool = False) -> "Handle[Any]":
         """A handle can send its job again. For a job in a transaction it must not, because that can be rolled back."""
-        return Handle(self, job.id, job.output_type, None if in_transaction else job, job.parameters_type)
+        status, sent = answer.get("status"), None if in_transaction else job
+        is_new = status == "scheduled" or (status == "queued" and not job.is_direct)
+        arrival: Arrival = "new" if is_new else "repeated" if status == "duplicate" else "unknown"
+        return Handle(self, job.id, job.output_type, sent, job.parameters_type, arrival, answer.get("job_state"))
 
     def _post(self, body: dict[str, Any]) -> Any:
         return self.connection.request("POST", "/v1/jobs", body, traceparent=traces.traceparent())
@@ -233,20 +237,20 @@ class JobType(Generic[P, R]):
         job = self.new(parameters, key=key, **options)
         with around_send(self.fleet.hooks, [job]):
             if transaction is None:
-                self.fleet._post(job.document)
+                answer = self.fleet._post(job.document)
             else:
-                self.fleet._transactions.enqueue(job, transaction)
-        return self.fleet._handle(job, in_transaction=transaction is not None)
+                answer = {"status": self.fleet._transactions.enqueue(job, transaction)}
+        return self.fleet._handle(job, answer, in_transaction=transaction is not None)
 
     async def send_async(self, parameters: P, *, key: str, transaction: object = None, **options: Unpack[Options]) -> "Handle[R]":
         """Does what `send` does, without blocking the event loop. If you cancel it, the job can still be sent."""
         job = self.new(parameters, key=key, **options)
         with around_send(self.fleet.hooks, [job]):
             if transaction is None:
-                await asyncio.wrap_future(in_thread(lambda: self.fleet._post(job.document)))
+                answer = await asyncio.wrap_future(in_thread(lambda: self.fleet._post(job.document)))
             else:
-                await self.fleet._transactions.enqueue_async(job, transaction)
-        return self.fleet._handle(job, in_transaction=transaction is not None)
+                answer = {"status": await self.fleet._transactions.enqueue_async(job, transaction)}
+        return self.fleet._handle(job, answer, in_transaction=transaction is not None)
 
     def schedule(
         self,
@@ -307,6 +311,10 @@ class Handle(Generic[R]):
     output: Any
     sent: NewJob | None = field(default=None, repr=False, compare=False)
     parameters: Any = field(default=values.OWN_CLASS, repr=False, compare=False)
+    arrival: Arrival = field(default="unknown", compare=False)
+    """A `repeated` job keeps its own options, such as its delay. `unknown`: the same job may be in the broker already."""
+    repeated_state: str | None = field(default=None, compare=False)
+    """The state that a `repeated` job had when you sent it again. A transaction does not tell it."""
     # When the job was created, once we have seen it as it was sent. If its payload differs later, a retry has corrected it.
     _seen: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
 
@@ -364,6 +372,20 @@ class Handle(Generic[R]):
     def cancel(self, reason: str | None = None) -> None:
         """Cancels the job. A handler that runs can still succeed. Raises FleetError if the job has ended."""
         self.fleet.connection.request("DELETE", self._path + (f"?reason={quote(reason, safe='')}" if reason else ""))
+
+    def reschedule(self, when: datetime | timedelta) -> None:
+        """Moves a waiting job to this time, or to this long from now. It needs the grants `cancel:` and `enqueue:`.
+
+        Raises FleetError if the job is due, runs, waits in a step or has ended.
+        """
+        body: dict[str, Any]
+        if isinstance(when, timedelta):
+            body = {"delay_ms": milliseconds(when)}
+        elif isinstance(when, datetime) and when.utcoffset() is not None:
+            body = {"at": when.isoformat()}
+        else:
+            raise TypeError("the new time must be a timedelta, or a datetime with a time zone")
+        self.fleet.connection.request("POST", self._path + "/reschedule", body)
 
     def retry(
         self, *, payload: object = None, patch: object = None, repeat: Sequence[str] = (), confirm: bool = False

@@ -56,6 +56,12 @@ class NewJob:
         """SUBSYSTEM/KEY."""
         return f"{self.document['type'].partition('.')[0]}/{self.document['key']}"
 
+    @property
+    def is_direct(self) -> bool:
+        """Whether the fleet publishes it without storing it first. The same job can then be in the queue already."""
+        names = ("delay_ms", "after", "priority", "group", "expires_at", "expires_in_ms")
+        return not any(self.document.get(name) for name in names)
+
     def differs_from(self, record: dict[str, Any]) -> bool:
         return any(name in record and record[name] != self.document[name] for name in ("type", "payload"))
 

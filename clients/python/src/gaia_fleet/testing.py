@@ -4,7 +4,7 @@ import asyncio
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import asdict, dataclass, field
 from datetime import timedelta
 from functools import partial
@@ -17,7 +17,7 @@ from .fleet import Fleet, JobType
 from .hooks import Hooks
 from .job import Upstream
 from .record import UNDO
-from .recording import Sent, recording
+from .recording import Sent, collecting
 from .replays import ReplayError, check_record
 from .simulation import Clock, Row, SentSignal, Table, excess
 
@@ -111,6 +111,24 @@ async def replay_async(
 ) -> str | None:
     """Does what `replay` does, in the caller's event loop."""
     return await _in_loop(partial(check_record, code, record, partial(_upstream_jobs, upstream), _run_attempt))
+
+
+def recording(fleet: Fleet) -> AbstractContextManager[Sent]:
+    """Collects the jobs, schedules and signals that your code sends.
+
+    A job runs only when your code waits for its result, as with `run`, after the jobs in its `after`. Its delay takes no time.
+    A rollback of Django or SQLAlchemy removes its jobs. psycopg and asyncpg do not report a rollback, so their jobs stay.
+    """
+
+    def run_sent(job: dict[str, Any], signals: list[tuple[str, Any]], upstream: list[Upstream]) -> Upstream:
+        if _has_running_loop():
+            raise RuntimeError("`result` would block the event loop; in async code, write `await handle.result_async()`")
+        kit = _Job(fleet.type(job["type"]), job["key"], job.get("subject"), signals=signals, upstream=upstream)
+        result = _block("run", partial(kit.run, job["payload"]))
+        error = {"code": result.error.code, "message": result.error.message} if result.error else None
+        return Upstream(result.id, result.state, result.data, error)
+
+    return collecting(fleet, run_sent)
 
 
 def _block(name: str, work: Callable[[threads.Start], Awaitable[R]]) -> R:

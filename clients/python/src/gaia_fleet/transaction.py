@@ -1,7 +1,7 @@
 """Enqueues a job in the caller's database transaction. A refusal is an error of the database, and aborts the transaction."""
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -23,7 +23,8 @@ _RANGES = {
 _OTHER_DATABASE = "the transaction is not in the fleet's database; connect to that one, or send without `transaction`"
 
 
-def enqueue(job: NewJob, transaction: Any) -> None:
+def enqueue(job: NewJob, transaction: Any) -> object:
+    """Returns the answer of `gaia.enqueue`: `scheduled` or `duplicate`."""
     if _is_a(transaction, "sqlalchemy.orm", "Session", "scoped_session"):
         transaction = transaction.connection()
     if _is_a(transaction, "sqlalchemy", "Connection"):
@@ -33,8 +34,7 @@ def enqueue(job: NewJob, transaction: Any) -> None:
             raise ValueError(_OTHER_DATABASE)
         _refuse_autocommit(transaction.connection.dbapi_connection.autocommit, "use another isolation level than AUTOCOMMIT")
         with _explaining_errors():
-            transaction.execute(text(_statement(":job")), {"job": _parameter(job)}).close()
-        return
+            return transaction.execute(text(_statement(":job")), {"job": _parameter(job)}).scalar()
     if hasattr(transaction, "in_atomic_block"):  # A connection of Django, or its proxy.
         if transaction.vendor != "postgresql":
             raise ValueError(_OTHER_DATABASE)
@@ -45,23 +45,31 @@ def enqueue(job: NewJob, transaction: Any) -> None:
         raise _wrong_kind(transaction)
     with _explaining_errors(), transaction.cursor() as cursor:
         cursor.execute(_statement("%s"), [_parameter(job)])
+        return _only_value(cursor.fetchone())
 
 
-async def enqueue_async(job: NewJob, transaction: Any) -> None:
+async def enqueue_async(job: NewJob, transaction: Any) -> object:
     if _is_a(transaction, "sqlalchemy.ext.asyncio", "AsyncSession", "async_scoped_session"):
         transaction = await transaction.connection()
     if _is_a(transaction, "sqlalchemy.ext.asyncio", "AsyncConnection"):
-        await transaction.run_sync(lambda connection: enqueue(job, connection))
-    elif _is_a(transaction, "asyncpg", "Connection"):
+        return await transaction.run_sync(lambda connection: enqueue(job, connection))
+    if _is_a(transaction, "asyncpg", "Connection"):
         _refuse_autocommit(not transaction.is_in_transaction(), "send inside `async with connection.transaction():`")
         with _explaining_errors():
-            await transaction.execute(_statement("$1"), _parameter(job))
-    elif _is_a(transaction, "psycopg", "AsyncConnection"):
+            return await transaction.fetchval(_statement("$1"), _parameter(job))
+    if _is_a(transaction, "psycopg", "AsyncConnection"):
         _refuse_autocommit(_commits_at_once(transaction), "send inside `async with connection.transaction():`")
         with _explaining_errors():
-            await transaction.execute(_statement("%s"), [_parameter(job)])
-    else:
-        raise _wrong_kind(transaction)
+            cursor = await transaction.execute(_statement("%s"), [_parameter(job)])
+            return _only_value(await cursor.fetchone())
+    raise _wrong_kind(transaction)
+
+
+def _only_value(row: object) -> object:
+    """The application chooses the type of its rows."""
+    if isinstance(row, Mapping):
+        return next(iter(row.values()))
+    return row[0] if isinstance(row, Sequence) and not isinstance(row, str) else row
 
 
 def _is_a(value: object, module: str, *classes: str) -> bool:
