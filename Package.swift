@@ -271,7 +271,7 @@ let package = Package(
         // MARK: Engine: jobs, queues, the ledger, workers and dispatchers.
 
         // What a handler needs. It must not depend on a driver.
-        engine.library("FleetJobs", ["DurationText", "JSONText"]),
+        engine.library("FleetJobs", ["DurationText", "JSONText", log]),
         engine.library("FleetModel", ["FleetJobs", "SystemThreads"]),
         engine.library("FleetObservability", ["FleetModel", "SystemThreads", coreMetrics, tracing, log]),
         engine.library("FleetBroker", ["FleetModel", "AMQPClient", log]),
@@ -297,7 +297,7 @@ let package = Package(
                 .product(name: "Yams", package: "Yams"),
             ]),
 
-        engine.tests("FleetModelTests", ["FleetModel", "SystemThreads", "TestSupport"]),
+        engine.tests("FleetModelTests", ["FleetModel", "SystemThreads", "TestSupport", log]),
         engine.tests(
             "FleetObservabilityTests",
             ["FleetTestKit", "FleetObservability", "FleetModel", "TestSupport", metrics, log], exclude: ["Resources"]),

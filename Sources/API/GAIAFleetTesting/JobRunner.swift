@@ -240,6 +240,7 @@ public struct JobRunner: Sendable {
         guard let definition = definitions.first(where: { $0.type == job.type }) else {
             throw rejected("unknown-type", "there is no handler for '\(job.type)'; pass its definition to a JobRunner")
         }
+        do { try definition.checkDefaults() } catch { throw FleetClientError.invalid(error.description) }
         do { return (definition, try definition.prepare(job.payload)) } catch {
             throw rejected("invalid-parameters", "the payload is not a valid \(job.type): \(error)")
         }
@@ -291,7 +292,7 @@ public struct JobRun<Parameters: JobParameters>: Sendable {
     public let attempts: [Settlement]
     /// All progress that the handler reported.
     public let progress: [JobProgress]
-    /// For each call of the handler, the lines that it logged with `context.log`. As in the fleet, the middle of a long log is left out.
+    /// For each call of the handler, the lines that it logged with `context.logger`. As in the fleet, the middle of a long log is left out.
     public let logs: [[JobLogLine]]
     /// The jobs that the handler enqueued with `context.enqueue` in all attempts, each key once. The runner does not run them.
     public let enqueued: [EnqueuedJob]

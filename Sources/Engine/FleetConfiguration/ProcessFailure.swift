@@ -46,7 +46,7 @@ package struct ProcessFailure: Error, CustomStringConvertible {
         case let failure as ProcessFailure: self = failure
         case let error as any ExitStatusError:
             (status, description, hasLines) = (error.exitStatus, error.text, error.hasLines)
-        case is ConfigurationError: (status, description) = (.configuration, "\(error)")
+        case is ConfigurationError, is UnfitType: (status, description) = (.configuration, "\(error)")
         case is NotReady, is BrokerNotReady, is TableLock: (status, description) = (.unavailable, "\(error)")
         case is RegistrationRefused: (status, description) = (.refused, "\(error)")
         case is UnknownZone: (status, description) = (.usage, "\(error)")
@@ -69,7 +69,7 @@ package struct ProcessFailure: Error, CustomStringConvertible {
                 }
             let advice = RequiredRole.text(for: error) ?? "check \(suspect)"
             (status, description) = (.unavailable, "the database: \(error); \(advice)")
-        default: (status, description) = (.internalError, "\(error)")
+        default: (status, description) = (.internalError, error.explanation)
         }
     }
 }

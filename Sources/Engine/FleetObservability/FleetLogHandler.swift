@@ -44,7 +44,7 @@ package struct FleetLogHandler: LogHandler {
         for more in [metadataProvider?.get(), event.metadata] {
             if let more { fields.merge(more) { $1 } }
         }
-        if let error = event.error { fields["error"] = "\(error)" }
+        if let error = event.error { fields["error"] = .string(error.explanation) }
         let message = "\(event.message)"
         write(format == .json ? json(event.level, message, fields) : text(event.level, message, fields))
     }

@@ -13,6 +13,7 @@ import Synchronization
 ///  message ─▶ no release can run it ─▶ refused
 ///     └─▶ backlog ─▶ a new type:    only workers with its handler pick it
 ///             └────▶ a new payload: an old worker that picks it puts it back for 1 to 10 s, until worker.park_s is over
+///             └────▶ an old payload: a new worker does the same, with an alarm, for as long as a job can be retried
 /// ```
 ///
 /// Returning the message to its queue would not do. It would come back at once, and reach the broker's delivery limit.
@@ -47,12 +48,16 @@ extension Worker {
         publication.taken = taken
         if configuration.park > .zero, refusal.rejection.reason == .invalidParameters,
             let type = definitions[refusal.delivery.routingKey]?.type,
-            let limit = try await parkingLimit(of: type, payload: refusal.delivery.body)
+            let (limit, isOrphaned) = try await parkingLimit(of: type, payload: refusal.delivery.body)
         {
             let age = min(refusal.age, parkingTime(of: type))
             if age < limit {
                 (publication.isParked, pause) = (true, min(max(age / 10, .seconds(1)), pause))
                 counters.count(.parked)
+                if isOrphaned {
+                    let notice = SubsystemNotice.undecodableJob(of: type, key: taken.identity.key)
+                    undecodableJobs.withLock { $0[type.subsystem] = (notice, .now) }
+                }
             } else {
                 let why =
                     "no worker of another release took it within \(limit.components.seconds) s: \(refusal.rejection)"
@@ -77,20 +82,49 @@ extension Worker {
         }
     }
 
-    /// How long a job with a new payload can be parked. Nil if the ledger shows that no release can run it.
-    private func parkingLimit(of type: JobType, payload: [UInt8]) async throws -> Duration? {
+    /// A parked job comes back within seconds. So if none has for a while, none is left.
+    func undecodableNotice(of subsystem: String) -> SubsystemNotice? {
+        guard let last = undecodableJobs.withLock({ $0[subsystem] }) else { return nil }
+        return ContinuousClock.now - last.at < Picking.parkingPauseMax * 6 ? last.notice : nil
+    }
+
+    /// How long a job with the payload of another release can be parked. Nil if the ledger shows that no release can run it.
+    ///
+    /// - Returns: also whether that release has no live worker, so that somebody must act.
+    private func parkingLimit(of type: JobType, payload: [UInt8]) async throws -> (limit: Duration, isOrphaned: Bool)? {
         let own = definitions[type.name]
         let others = try await store.otherHandlers(of: type, than: own, release: configuration.release)
-        if others.isEmpty { return nil }
         // A live worker that can run the job will get it, but it may be busy, or be one among many.
         let untilTaken = max(configuration.park, configuration.retryAgeMax)
-        guard let own else { return untilTaken }
+        guard let own else { return others.isEmpty ? nil : (untilTaken, false) }
         // What cannot be read here proves nothing, so the other release decides.
-        guard let value = try? RawJSON(payload) else { return configuration.park }
+        guard let value = try? RawJSON(payload) else { return others.isEmpty ? nil : (configuration.park, false) }
         func admits(_ schema: String) -> Bool { PayloadValidator(schema).flaw(in: value) == nil }
         let fitting = others.filter { admits($0.schema) }
-        if fitting.isEmpty { return nil }
+        let ownSchema = JobTypeRecord(own).schema
         // If the worker's own schema allows the payload too, the other release may reject it for the same reason.
-        return fitting.contains { $0.isLive } && !admits(JobTypeRecord(own).schema) ? untilTaken : configuration.park
+        if admits(ownSchema) { return fitting.isEmpty ? nil : (configuration.park, false) }
+        if fitting.contains(where: { $0.isLive }) { return (untilTaken, false) }
+        // The job was valid for a release that is gone. Only the deploy has made it invalid, so it waits for a correction.
+        let history = try await store.schemaHistory(of: [type])[type.name] ?? []
+        if history.contains(where: { admits($0) && !SchemaFit.isNewer(value, than: $0, own: ownSchema) }) {
+            return (untilTaken, true)
+        }
+        return fitting.isEmpty ? nil : (configuration.park, false)
+    }
+
+    /// Refuses a deploy whose types cannot decode the jobs that the fleet has accepted until now.
+    func checkTypes(_ definitions: [JobDefinition]) async throws {
+        // An intake decodes no payloads.
+        guard configuration.mode == .push else { return }
+        let history = try await store.schemaHistory(of: definitions.map(\.type))
+        for definition in definitions.sorted(by: { $0.type.name < $1.type.name }) {
+            try definition.checkDefaults()
+            let (own, schemas) = (JobTypeRecord(definition).schema, history[definition.type.name] ?? [])
+            // A release that has run before must be able to restart during a deploy, and to come back after one. It parks the new jobs.
+            guard let latest = schemas.first, !schemas.contains(own) else { continue }
+            let losses = SchemaFit.losses(from: latest, to: own)
+            if !losses.isEmpty { throw UnfitType(definition.type, losses: losses) }
+        }
     }
 }

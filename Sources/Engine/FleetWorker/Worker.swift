@@ -89,6 +89,8 @@ public final class Worker: Service {
     let parkingLines = Mutex(LogRateLimiter())
     /// When a picked job of each type was first and last parked.
     let parkingTimes = Mutex<[String: (first: ContinuousClock.Instant, last: ContinuousClock.Instant)]>([:])
+    /// For each subsystem, the last picked job that no live worker can decode.
+    let undecodableJobs = Mutex<[String: (notice: SubsystemNotice, at: ContinuousClock.Instant)]>([:])
     let publishing = LinkStatus(role: "publish", part: "worker")
     let consumerCheck: ConsumerCheck
     let databaseRecord: DatabaseRecord
@@ -206,6 +208,7 @@ public final class Worker: Service {
                         configuration.amqp, FleetBroker.topology(subsystems: subsystems),
                         limit: configuration.startWait, logger: logger, noteVanished: store.note(vanished:))
                 }
+                try await retryingLocks { try await checkTypes(reportedDefinitions) }
                 try await limits.prepare()
                 let worker = try await register()
                 try await retryingLocks { _ = try await roots?.compare(as: worker) }

@@ -139,6 +139,7 @@ extension Worker {
             fault.map { SubsystemNotice.noQueue(error: $0) },
             decoding.stuckKey(of: subsystem).map { SubsystemNotice.stuckDecoding(key: $0) },
             heldUpJobs.withLock { $0.notice(of: subsystem, at: .now) },
+            undecodableNotice(of: subsystem),
             // It concerns the whole worker, so one subsystem reports it.
             subsystem == subsystems.first && sharedThreads.areBlocked ? SubsystemNotice.blockedThreads : nil,
         ]

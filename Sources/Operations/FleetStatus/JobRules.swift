@@ -132,6 +132,13 @@ extension Rules {
                 link: .workers)
             alarm.content = .init(types: [subsystem], textWithout: "\(place): decoding a payload does not end.")
             found.append(alarm)
+        case .undecodableJob:
+            var alarm = Alarm(
+                .bad, "\(place): \(notice.text). They wait.",
+                "deploy workers that accept their payloads, or cancel these jobs", link: .workers)
+            alarm.content = .init(
+                types: [subsystem], textWithout: "\(place): no worker can decode some jobs. They wait.")
+            found.append(alarm)
         case .lockedJob, .refusedJob:
             let isLock = notice.kind == .lockedJob
             let suspect = isLock ? ledger?.overview.oldestJobWriter : nil

@@ -139,7 +139,7 @@ struct TypesCommand: AsyncParsableCommand {
                 parts.append(
                     """
                     not checked: the \(part) of \(Format.list(types.keys.sorted()))
-                      There is no schema. If these types have members, add in Swift: static let \(property) = JSONSchema.inferred(from: YourType.self)
+                      Their schema names no members. If these types have some, describe them; in Swift: static let \(property): JSONSchema
                     """)
             }
             return parts.joined(separator: "\n")

@@ -18,7 +18,7 @@ private struct Script: JobParameters {
         let retry = RetryPolicy(backoff: .fixed(.milliseconds(1)), attemptsMax: 3)
         return JobDefinition(Script.self, retry: retry, timeout: timeout) { (script, context) -> String in
             context.progress(0.5)
-            context.log("attempt \(context.attempt)")
+            context.logger.info("attempt \(context.attempt)")
             switch script.name {
             case "flaky" where context.attempt < 3, "broken", "unsafe": throw Broken()
             case "permanent": throw JobFailure(.permanent, code: "test.permanent", message: "no")
@@ -52,7 +52,7 @@ private struct Stepping: JobMiddleware {
     let calls: Int
 
     func step(_ name: String, of context: JobContext, next: () async -> (any Error)?) async {
-        context.log("before \(name)")
+        context.logger.info("before \(name)")
         for _ in 0..<calls { _ = await next() }
     }
 }
@@ -156,7 +156,7 @@ struct TestKitTests {
     @Test("A middleware runs around the body of a step, and can neither repeat nor skip it", arguments: [0, 1, 2])
     func aroundSteps(calls: Int) async throws {
         let definition = JobDefinition(Work.self) { (_, context) -> Void in
-            try await context.step("a") { () -> Void in context.log("body") }
+            try await context.step("a") { () -> Void in context.logger.info("body") }
         }
         let run = try await JobRunner([definition.using([Stepping(calls: calls)])]).run(Work())
         let lines: [String] = run.logs.joined().map { $0.text }

@@ -116,7 +116,7 @@ struct JSONSchemaTests {
         #expect(schema.document(title: "a.b.v1", summary: "does it") == text, "the same text each time")
     }
 
-    @Test("The default schema allows any object")
+    @Test("The schema of a type without members allows any object")
     func open() throws {
         struct Open: JobParameters { static let type: JobType = "a.b.v1" }
         let read = try JSONDecoder().decode(

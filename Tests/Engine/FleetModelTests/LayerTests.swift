@@ -46,11 +46,11 @@ struct LayerTests {
         }
     }
 
-    @Test("What a handler needs imports no driver, no other package and nothing that only Linux has")
+    @Test("What a handler needs imports no driver, no package but swift-log and nothing that only Linux has")
     func handlers() throws {
         let own = ["FleetJobs"] + targets.filter { $0.value.group == "Text" }.keys
-        // These come with Swift. The standard C library has a different name on each system.
-        let standard = ["FoundationEssentials", "Synchronization", "Darwin", "Glibc"]
+        // All but swift-log come with Swift. The standard C library has a different name on each system.
+        let standard = ["FoundationEssentials", "Synchronization", "Darwin", "Glibc", "Logging"]
         #expect(try #require(targets["FleetJobs"]).imports.contains("JSONText"))
         for name in own {
             let others = try #require(targets[name]).imports.subtracting(own + standard)

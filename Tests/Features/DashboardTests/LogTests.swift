@@ -17,14 +17,14 @@ struct JobLogPageTests {
         let (second, flood, end) = (Gate(), Gate(), Gate())
         let definition = Work.definition(Recorder()) { _, context in
             if context.attempt == 1 {
-                context.log(Self.hostile, level: .error)
+                context.logger.error("\(Self.hostile)")
                 throw JobFailure(.transient, code: "again", message: "again")
             }
-            context.log("\u{1B}[1;32mconnecting\u{1B}[0m")
+            context.logger.info("\u{1B}[1;32mconnecting\u{1B}[0m")
             try await second.pass()
-            context.log("connected")
+            context.logger.info("connected")
             try await flood.pass()
-            for number in 1...5_000 { context.log("row \(number) " + String(repeating: "<", count: 3_000)) }
+            for number in 1...5_000 { context.logger.info("row \(number) \(String(repeating: "<", count: 3_000))") }
             // Writing these lines can time out, and a worker retries only while the job runs.
             try await end.pass()
             return ""
@@ -60,9 +60,9 @@ struct JobLogPageTests {
     func command(overHTTP: Bool) async throws {
         let end = Gate()
         let definition = Work.definition(Recorder()) { _, context in
-            context.log(Self.hostile)
+            context.logger.info("\(Self.hostile)")
             try await end.pass()
-            context.log("the last line", level: .warning)
+            context.logger.warning("the last line")
             return ""
         }
         try await HTTPFleet.use(definitions: [definition]) { web in
@@ -90,7 +90,7 @@ struct JobLogPageTests {
     @Test("The log of a hidden type needs the grant that reads its payload")
     func hidden() async throws {
         let definition = Work.definition(Recorder()) { _, context in
-            context.log("a secret line")
+            context.logger.info("a secret line")
             return ""
         }
         let settings = Self.patient.merging(["GAIA_PAGES_HIDDEN_TYPES": "test"]) { $1 }

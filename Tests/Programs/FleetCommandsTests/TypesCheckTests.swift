@@ -131,15 +131,6 @@ struct TypesCheckTests {
         #expect(document(.inferred(from: Order.self)) == document(expected))
     }
 
-    @Test("A type whose schema cannot be inferred is an error that names the member")
-    func failedInference() {
-        enum Color: String, Codable { case red }
-        struct Paint: Codable { var color: Color }
-        struct Wall: Codable { var paint: Paint? }
-        let error = #expect(throws: (any Error).self) { try JSONSchema.infer(Wall.self) }
-        #expect(error.map { "\($0)" } == "at 'paint.color', Color does not accept made-up data")
-    }
-
     /// The job of the example service, as an outdated producer has it.
     private struct Greet: JobParameters {
         static let type: JobType = "hello.greet.v1"

@@ -4,6 +4,12 @@ import TestSupport
 /// The parameters of test jobs. Each test defines the handler.
 package struct Work: JobParameters, Equatable {
     package static let type: JobType = "test.work.v1"
+    /// It names no members, so that a wrong payload reaches the worker by each way of enqueueing, and any release can follow this one.
+    package static var schema: JSONSchema {
+        var schema = JSONSchema.object([:])
+        schema.keywords["properties"] = nil
+        return schema
+    }
 
     package var text: String
     package var number: Int?

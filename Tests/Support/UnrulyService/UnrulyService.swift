@@ -111,7 +111,7 @@ struct Act: JobParameters {
         case .steps: try await wait { round in _ = try await job.step("step-\(round)") { round } }
         case .logs:
             try await wait { round in
-                job.log("round \(round)")
+                job.logger.info("round \(round)")
                 job.progress(0.5, "round \(round)")
             }
         }

@@ -187,7 +187,7 @@ extension AttemptSteps {
             // The next attempt may get further.
             if Self.mayPass(error), !read(\.missedUndos.isEmpty) { throw error }
             if !error.hasCause(where: { $0 is JobCancellation }), !read(\.missedUndos.isEmpty) {
-                context.log("the replay has failed before it found all undos: \(error)", level: .warning)
+                context.logger.warning("the replay has failed before it found all undos: \(error.explanation)")
             }
         }
         var place = place

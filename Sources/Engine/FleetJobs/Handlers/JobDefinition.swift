@@ -1,4 +1,5 @@
 import FoundationEssentials
+import Logging
 
 /// The typed input of a job: the producer encodes it, the handler receives it.
 ///
@@ -21,9 +22,13 @@ import FoundationEssentials
 /// | `Decimal` | number, at most 38 digits | `.number()` |
 /// | ``RawJSON`` | any JSON, kept as text | `.any()` |
 /// | dictionary with keys of type `String` or `Int` | object | `.map(of:)` |
+/// | `Set` | array in a fixed order, so that equal values are the same job | `.array(of:)` |
+///
+/// Jobs that were sent before a deploy lack the members that it adds. So make a new member optional, or give it a value in
+/// ``DecodableWithDefaults/defaults``. Otherwise the worker refuses to start.
 ///
 /// Do not use `Duration`: its encoding means nothing to other languages. Use a number of milliseconds, such as `timeout_ms`.
-public protocol JobParameters: Codable, Sendable {
+public protocol JobParameters: Codable, Sendable, DecodableWithDefaults {
     /// What the handler returns, and what handles and calls get. Declare a `Codable` type of this name, or write
     /// `typealias Output = String`. Use ``RawJSON`` for any JSON. By default the handler returns nothing.
     associatedtype Output: Sendable = Void
@@ -31,12 +36,12 @@ public protocol JobParameters: Codable, Sendable {
     /// The job type's name in messages, such as `hello.greet.v1`. Increase the version when old payloads can no longer be
     /// decoded.
     static var type: JobType { get }
-    /// Describes the payload to producers in other languages; `gaia types --json` prints it. The default allows any object.
-    /// ``JSONSchema/inferred(from:)`` derives a schema from a Swift type. `gaia web`, dispatchers and commands refuse a payload that
-    /// does not fit it, so it must allow all that your `init(from:)` accepts.
+    /// Describes the payload to producers in other languages; `gaia types --json` prints it. The default is
+    /// ``JSONSchema/inferred(from:)``. `gaia web`, dispatchers and commands refuse a payload that does not fit it, so it must allow all
+    /// that your `init(from:)` accepts.
     static var schema: JSONSchema { get }
-    /// Describes the handler's output, so that `gaia types check` can find changes that break its consumers. The default allows
-    /// any value. Outputs are not checked against it.
+    /// Describes the handler's output, so that `gaia types check` can find changes that break its consumers. The default is
+    /// inferred if ``Output`` is `Decodable`, and otherwise allows any value. Outputs are not checked against it.
     static var outputSchema: JSONSchema { get }
     /// Checks what decoding cannot check, such as ranges. Throw ``InvalidParameters`` to reject the job before it runs.
     func validate() throws(InvalidParameters)
@@ -46,10 +51,15 @@ public protocol JobParameters: Codable, Sendable {
 }
 
 extension JobParameters {
-    /// Allows any object.
-    public static var schema: JSONSchema { .object([:]) }
-    /// Allows any value.
-    public static var outputSchema: JSONSchema { .any() }
+    /// Inferred from the type.
+    public static var schema: JSONSchema { .inferred(from: Self.self) }
+    /// Inferred from ``Output``, if that is `Decodable`.
+    public static var outputSchema: JSONSchema {
+        guard let output = Output.self as? any Decodable.Type else { return .any() }
+        return .inferred(from: output)
+    }
+    /// No member has a default.
+    public static var defaults: JSONLiteral { [:] }
     /// Accepts all parameters.
     public func validate() throws(InvalidParameters) {}
     /// Always true.
@@ -96,7 +106,7 @@ public struct JobContext: Sendable {
     let steps: AttemptSteps?
     /// The middleware of the job's definition. It also runs around the jobs that the handler enqueues.
     var middleware: [any JobMiddleware] = []
-    /// Used by ``log(_:level:)``, and for the output of programs.
+    /// Used by ``logger``, and for the output of programs.
     package let withLog: AttemptLog.Access
     /// For names that turn up only while the job runs. Those in the payload were checked when the job was sent.
     package let senderCheck: SenderCheck
@@ -126,15 +136,18 @@ public struct JobContext: Sendable {
     ///   - note: a text for people, cut to 200 characters.
     public func progress(_ fraction: Double, _ note: String? = nil) { report(JobProgress(fraction, note)) }
 
-    /// Adds a line to the job's log, which its page and `gaia job logs` show. The call never waits: new lines are stored about once a
-    /// second, and before the outcome. They do not go to the worker's own log.
+    /// Writes to the job's log, which its page and `gaia job logs` show. Pass it to the libraries that the handler calls.
     ///
-    /// An attempt keeps its first 200 and its last 300 lines. Everyone who can read the job's payload can read them.
+    /// ```swift
+    /// context.logger.warning("a row has no date", metadata: ["row": "17"])
+    /// ```
     ///
-    /// - Parameters:
-    ///   - text: cut to 2,000 bytes.
-    ///   - level: how serious it is.
-    public func log(_ text: String, level: JobLogLine.Level = .info) { withLog { $0.append(text, level: level) } }
+    /// That line is stored as `a row has no date row=17`. Logging never waits: new lines are stored about once a second, and before the
+    /// outcome. They do not go to the worker's own log. The logger's level is `debug`; for another level, change a copy of it.
+    ///
+    /// An attempt keeps its first 200 and its last 300 lines, and 2,000 bytes of each. Everyone who can read the job's payload can
+    /// read them.
+    public var logger: Logger { Logger(label: type.name) { _ in JobLogHandler(withLog: withLog) } }
 
     /// Checks in the ledger that this attempt still owns the job. Call it right before an effect that cannot be fenced by
     /// ``token``, such as renaming a finished file.
@@ -153,7 +166,7 @@ public struct JobContext: Sendable {
     ///   - senderCheck: the default is for a job that runs without a fleet, and so has no sender.
     ///   - confirm: called by ``confirmClaim()``.
     ///   - report: called by ``progress(_:_:)``.
-    ///   - withLog: called by ``log(_:level:)``.
+    ///   - withLog: called by ``logger``.
     package init(
         type: JobType, key: String, attempt: Int, token: Int64, subject: String?, traceparent: String?,
         run: String? = nil, revisions: RawJSON? = nil,
@@ -429,113 +442,4 @@ public struct JobDefinition: Sendable {
     package func prepare(_ payload: [UInt8]) throws(InvalidParameters) -> Prepared {
         try decode(payload)
     }
-}
-
-/// An output that is already JSON text, for example part of a document whose numbers must keep all digits. It is not checked, so
-/// the handler must return valid JSON.
-package protocol EncodedOutput: Encodable, Sendable {
-    var json: String { get }
-}
-
-/// Encodes and decodes payloads and outputs.
-package enum PayloadCoding {
-    /// - Parameter snakeCase: whether a property such as `keepMs` is the member `keep_ms`, here and below. The keys of
-    ///   dictionaries stay as they are.
-    package static func encode(_ value: some Encodable, snakeCase: Bool = false) throws -> String {
-        if let value = value as? any EncodedOutput { return value.json }
-        let encoder = JSONEncoder()
-        // Sorted keys: the same output gives the same text on every worker.
-        encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes]
-        if snakeCase { encoder.keyEncodingStrategy = .convertToSnakeCase }
-        encoder.dateEncodingStrategy = .custom { date, encoder in
-            guard let text = RFC3339.text(date) else {
-                throw EncodingError.invalidValue(
-                    date,
-                    .init(codingPath: encoder.codingPath, debugDescription: "RFC 3339 allows only the years 0 to 9999"))
-            }
-            var container = encoder.singleValueContainer()
-            try container.encode(text)
-        }
-        let placeholders = RawJSONPlaceholders()
-        encoder.userInfo[.rawJSON] = placeholders
-        return placeholders.fill(try encoder.encode(value))
-    }
-
-    private static let decoder = makeDecoder(.useDefaultKeys)
-    private static let snakeCaseDecoder = makeDecoder(.convertFromSnakeCase)
-
-    private static func makeDecoder(_ keys: JSONDecoder.KeyDecodingStrategy) -> JSONDecoder {
-        let decoder = JSONDecoder()
-        decoder.keyDecodingStrategy = keys
-        decoder.userInfo[.rawJSON] = true
-        decoder.dateDecodingStrategy = .custom { decoder in
-            // Numbers are rejected: they could be seconds or milliseconds, since 1970 or since 2001.
-            guard let text = try? decoder.singleValueContainer().decode(String.self), let date = RFC3339.date(text)
-            else {
-                throw DecodingError.dataCorrupted(
-                    .init(
-                        codingPath: decoder.codingPath,
-                        debugDescription: "must be an RFC 3339 time such as \"2026-01-31T08:00:00Z\""))
-            }
-            return date
-        }
-        return decoder
-    }
-
-    package static func decode<Value: Decodable>(_: Value.Type, from payload: [UInt8], snakeCase: Bool = false)
-        throws(InvalidParameters) -> Value
-    {
-        do {
-            return try RawJSONSource.$current.withValue(RawJSONSource(payload)) {
-                try (snakeCase ? snakeCaseDecoder : decoder).decode(Value.self, from: Data(payload))
-            }
-        } catch let error as DecodingError {
-            let halves = UnpairedSurrogates(in: payload)
-            guard let half = halves.first else { throw InvalidParameters(explain(error, snakeCase: snakeCase)) }
-            // The decoder does not name this cause, and a RawJSON can hold such text. So they are the cause only if all else is valid.
-            _ = try decode(Value.self, from: halves.repaired, snakeCase: snakeCase)
-            throw InvalidParameters(
-                "a string has half of a surrogate pair, such as \(half); it was probably cut in the middle of an emoji, "
-                    + "so cut it between two characters")
-        } catch let error as InvalidParameters {
-            throw error
-        } catch {
-            throw InvalidParameters("\(error)")
-        }
-    }
-
-    /// - Parameter depth: where `whole` is in the document. Members are named from there.
-    package static func explain(
-        _ error: DecodingError, below depth: Int = 0, of whole: String = "the payload", snakeCase: Bool = false
-    ) -> String {
-        func place(_ path: [any CodingKey]) -> String {
-            let name = path.dropFirst(depth).map(\.stringValue).joined(separator: ".")
-            return path.count <= depth ? whole : "'\(snakeCase ? name.snakeCased : name)'"
-        }
-        return switch error {
-        case .keyNotFound(let key, let context): "\(place(context.codingPath + [key])) is missing"
-        case .typeMismatch(let type, let context): "\(place(context.codingPath)) is not of type \(wireName(type))"
-        case .valueNotFound(_, let context): "\(place(context.codingPath)) must not be null"
-        // The decoder does not say what is wrong, and its text sounds like a syntax error. It has no code for this case.
-        case .dataCorrupted(let context) where context.debugDescription == "The given data was not valid JSON.":
-            "the payload is not valid JSON, or has a number that does not fit, such as 1.5 for an integer"
-        case .dataCorrupted(let context): "\(place(context.codingPath)): \(context.debugDescription)"
-        @unknown default: "\(error)"
-        }
-    }
-
-    private static func wireName(_ type: any Any.Type) -> String {
-        switch type {
-        case is String.Type: "string"
-        case is Bool.Type: "boolean"
-        case is Int.Type, is Int64.Type, is Int32.Type, is UInt.Type: "integer"
-        case is Double.Type, is Float.Type: "number"
-        default: "\(type)".hasPrefix("Dictionary") ? "object" : "\(type)"
-        }
-    }
-}
-
-extension String {
-    /// `keep_ms` for `keepMs`.
-    package var snakeCased: String { map { $0.isUppercase ? "_\($0.lowercased())" : "\($0)" }.joined() }
 }

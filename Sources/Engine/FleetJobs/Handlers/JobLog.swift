@@ -1,4 +1,6 @@
-/// One line of a job's log. See ``JobContext/log(_:level:)``.
+import Logging
+
+/// One line of a job's log. See ``JobContext/logger``.
 public struct JobLogLine: Sendable, Equatable {
     /// How serious a line is, or which output of a program it is from.
     public enum Level: String, Sendable, CaseIterable {
@@ -21,7 +23,7 @@ public struct JobLogLine: Sendable, Equatable {
 /// The lines of one attempt that are not in the ledger yet. It keeps the start and the end of the attempt, as the ledger does.
 ///
 /// ```
-///  context.log, a program's output ──▶ AttemptLog ── each second, and before the outcome ──▶ gaia.job_log
+///  context.logger, a program's output ──▶ AttemptLog ── each second, and before the outcome ──▶ gaia.job_log
 /// ```
 package struct AttemptLog: Sendable {
     /// Lets its caller change the log of an attempt, under a lock.
@@ -72,5 +74,38 @@ package struct AttemptLog: Sendable {
         var end = text.utf8.index(text.startIndex, offsetBy: lineBytesMax - "…".utf8.count)
         while UTF8.isContinuation(text.utf8[end]) { end = text.utf8.index(before: end) }
         return String(decoding: text.utf8[..<end], as: UTF8.self) + "…"
+    }
+}
+
+/// The backend of ``JobContext/logger``.
+struct JobLogHandler: LogHandler {
+    let withLog: AttemptLog.Access
+    var logLevel = Logger.Level.debug
+    var metadata: Logger.Metadata = [:]
+    var metadataProvider: Logger.MetadataProvider?
+
+    subscript(metadataKey key: String) -> Logger.Metadata.Value? {
+        get { metadata[key] }
+        set { metadata[key] = newValue }
+    }
+
+    func log(event: LogEvent) {
+        var fields = metadata
+        // Metadata of a single line overrides metadata of the logger.
+        for more in [metadataProvider?.get(), event.metadata] {
+            if let more { fields.merge(more) { $1 } }
+        }
+        if let error = event.error { fields["error"] = .string(error.explanation) }
+        var text = event.message.description
+        for (name, value) in fields.sorted(by: { $0.key < $1.key }) { text += " \(name)=\(value)" }
+        // A job's log has the same four levels for handlers in all languages.
+        let level: JobLogLine.Level =
+            switch event.level {
+            case .trace, .debug: .debug
+            case .info, .notice: .info
+            case .warning: .warning
+            case .error, .critical: .error
+            }
+        withLog { $0.append(text, level: level) }
     }
 }

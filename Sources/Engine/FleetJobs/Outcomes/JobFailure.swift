@@ -86,7 +86,7 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
         case let error as JobCancellation: self = error.failure
         case is CancellationError:
             self.init(.transient, code: "cancelled", message: "the handler was cancelled before it could finish")
-        default: self.init(.transient, code: "\(Swift.type(of: error))", message: "\(error)")
+        default: self.init(.transient, code: "\(Swift.type(of: error))", message: error.explanation)
         }
         if !(error is JobFailure) { isFromCancellation = error.isCausedByStop }
     }

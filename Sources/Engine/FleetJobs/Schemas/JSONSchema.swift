@@ -11,6 +11,8 @@ public struct JSONSchema: Sendable, Equatable {
     package var components: [String: JSONValue]
     /// The members that a route has declared, in their order. A reader of a body can refuse all others.
     package var memberNames: [String] = []
+    /// The mistakes that its inference has found in the `defaults` of a type. A worker does not start with one.
+    package var flaws: [String] = []
 
     /// - Parameters:
     ///   - others: further keywords. Those that are nil are left out.

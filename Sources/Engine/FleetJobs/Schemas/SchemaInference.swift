@@ -1,192 +1,221 @@
 import FoundationEssentials
 
 extension JSONSchema {
-    /// The schema of a `Codable` type. It follows the type, so `gaia types check` sees every change of it.
+    /// The schema of a `Decodable` type. It follows the type, so `gaia types check` sees every change of it. It is the default for
+    /// ``JobParameters/schema``.
     ///
     /// ```swift
-    /// static let schema = JSONSchema.inferred(from: Self.self)
-    /// static let outputSchema = JSONSchema.inferred(from: Output.self)
+    /// let schema = JSONSchema.inferred(from: Greet.self)
     /// ```
     ///
-    /// It decodes one value from made-up data, and notes what the type asks for. So it fits types whose `Codable` code the compiler
-    /// wrote. Write the schema yourself if a type accepts several forms, or if you want limits and descriptions in it.
+    /// It decodes some values from made-up data, and notes what the type asks for. Where that does not tell what the type accepts, the
+    /// schema allows any value: in a type that contains itself, in an enum with associated values, or in a member with several forms.
     ///
-    /// - Precondition: each enum has raw values and is `CaseIterable`, and no `init(from:)` rejects zeros or empty strings.
+    /// Write the schema yourself if you want limits and descriptions in it. Also do so if your own `init(from:)` accepts other
+    /// spellings of an enum's cases, or if it stops the process on bad data instead of throwing an error.
     public static func inferred(from type: any Decodable.Type) -> JSONSchema {
-        do { return try infer(type) } catch {
-            // This depends only on the type, so it happens at the first start or test. A wrong schema would hide changes.
-            fatalError(
-                "cannot infer the JSON Schema of \(type): \(error). Give enums raw values and make them CaseIterable, "
-                    + "or write the schema yourself.")
-        }
-    }
-
-    package static func infer(_ type: any Decodable.Type) throws -> JSONSchema {
-        try Probe(codingPath: [], enclosing: []).schema(of: type)
+        let inference = SchemaInference()
+        var schema = inference.finding(of: type).schema
+        schema.flaws = inference.flaws
+        return schema
     }
 }
 
-/// A decoder for one value. It makes up what it is asked for, and keeps the schema of it.
-private final class Probe: Decoder, SingleValueDecodingContainer {
-    struct Unsupported: Error, CustomStringConvertible {
-        let description: String
+/// Finds the schemas of a type and of all types in it.
+///
+/// Producers refuse a payload that does not fit the schema. So in doubt the schema allows too much, and never too little. One decoding
+/// does not show enough for that: `(try? values.decode(Int.self, forKey: .size)) ?? 0` asks for the same as a required member does.
+/// So each type is decoded in several ``DecodingTrial``s, with different values, and with one wrong member at a time.
+final class SchemaInference {
+    struct Finding {
+        var schema: JSONSchema
+        /// Values of the type, with which the decoding of an outer type can go on. Empty if none could be made.
+        var values: [Any]
     }
 
-    let codingPath: [any CodingKey]
-    /// The types whose decoding has led to this value.
-    private let enclosing: [any Decodable.Type]
-    private var schema = JSONSchema.any()
+    /// A generic type can contain ever new types, as `Tree<Value>` with a member of type `Tree<[Value]>?` does.
+    private static let depthMax = 24, typesMax = 2_000
+    private static let variantsMax = 16
+    /// A type that checks its strings gets these in turn.
+    private static let texts = [
+        "1", "a", "UTC", "USD", "a@example.com", "https://example.com/", "2026-01-31", "2026-01-31T08:00:00Z", "1.0.0",
+        "00000000-0000-4000-8000-000000000000", "",
+    ]
 
-    init(codingPath: [any CodingKey], enclosing: [any Decodable.Type]) {
-        (self.codingPath, self.enclosing) = (codingPath, enclosing)
+    private var findings: [ObjectIdentifier: Finding] = [:]
+    private var depth = 0
+    private(set) var flaws: [String] = []
+
+    func finding(of type: any Decodable.Type) -> Finding {
+        let id = ObjectIdentifier(type)
+        if let known = findings[id] { return known }
+        // A collection is not remembered. It can be empty, so it has a value even while its element is still being examined.
+        if let holder = type as? any Holder.Type { return holder.finding(using: self) }
+        let unknown = Finding(schema: .any(), values: [])
+        guard depth < Self.depthMax, findings.count < Self.typesMax else { return unknown }
+        // A type that contains itself finds this.
+        findings[id] = unknown
+        depth += 1
+        defer { depth -= 1 }
+        let found = Self.finding(ofBasic: type) ?? examine(type)
+        findings[id] = found
+        return found
     }
 
-    var userInfo: [CodingUserInfoKey: Any] { [:] }
-
-    /// A type that contains itself allows any value there.
-    func schema(of type: any Decodable.Type) throws -> JSONSchema {
-        if enclosing.contains(where: { $0 == type }) { return .any() }
-        return try read(type).schema
-    }
-
-    private func read(_ type: any Decodable.Type) throws -> (schema: JSONSchema, value: Any) {
+    private static func finding(ofBasic type: any Decodable.Type) -> Finding? {
         switch type {
-        case is String.Type: return (.string(), "")
-        case is Bool.Type: return (.boolean(), false)
-        case let type as any BinaryInteger.Type: return (.integer(), type.zero)
-        case let type as any SignedNumeric.Type: return (.number(), type.zero)
-        case is Date.Type: return (.time(), Date.distantPast)
-        case is Data.Type: return (.string(), Data())
-        case is URL.Type: return (.string(format: "uri"), URL(filePath: "/"))
-        case is UUID.Type: return (.string(format: "uuid"), UUID())
-        case is RawJSON.Type: return (.any(), RawJSON(unchecked: "null"))
-        case let type as any Holder.Type: return (try type.schema(using: self), type.empty)
-        case let type as any (CaseIterable & RawRepresentable).Type:
-            if let found = type.schemaAndFirstCase { return found }
-        default: break
-        }
-        let probe = Probe(codingPath: codingPath, enclosing: enclosing + [type])
-        do {
-            let value = try type.init(from: probe)
-            return (probe.schema, value)
-        } catch  where !(error is Unsupported) {
-            throw unsupported("\(type) does not accept made-up data")
+        case is String.Type: Finding(schema: .string(), values: ["1"])
+        case is Bool.Type: Finding(schema: .boolean(), values: [false, true])
+        // Not zero, which more types refuse.
+        case let type as any FixedWidthInteger.Type: Finding(schema: .integer(), values: type.oneAndTwo)
+        case let type as any BinaryFloatingPoint.Type: Finding(schema: .number(), values: type.oneAndTwo)
+        case is Decimal.Type: Finding(schema: .number(), values: Decimal.oneAndTwo)
+        case is Date.Type: Finding(schema: .time(), values: [Date(timeIntervalSinceReferenceDate: 0)])
+        case is Data.Type: Finding(schema: .string(), values: [Data([1])])
+        case is URL.Type:
+            Finding(schema: .string(format: "uri"), values: [URL(string: "https://example.com/") ?? URL(filePath: "/")])
+        case is UUID.Type: Finding(schema: .string(format: "uuid"), values: [UUID()])
+        case is RawJSON.Type: Finding(schema: .any(), values: [RawJSON(unchecked: "{}")])
+        default: nil
         }
     }
 
-    private func unsupported(_ why: String) -> Unsupported {
-        let path = codingPath.map(\.stringValue).joined(separator: ".")
-        return Unsupported(description: path.isEmpty ? why : "at '\(path)', \(why)")
+    private func trial(_ type: any Decodable.Type, variant: Int = 0, text: String, wrong: DecodingTrial.Part? = nil)
+        -> DecodingTrial
+    {
+        let trial = DecodingTrial(inference: self, variant: variant, text: text, wrong: wrong)
+        trial.decode(type)
+        return trial
     }
 
-    func singleValueContainer() -> any SingleValueDecodingContainer { self }
-
-    func decodeNil() -> Bool { false }
-
-    func decode<Value: Decodable>(_ type: Value.Type) throws -> Value {
-        let found = try read(type)
-        guard let value = found.value as? Value else { throw unsupported("there is no made-up value for \(type)") }
-        schema = found.schema
-        return value
-    }
-
-    func unkeyedContainer() throws -> any UnkeyedDecodingContainer { throw unsupported("a type reads its own list") }
-
-    func container<Key: CodingKey>(keyedBy _: Key.Type) -> KeyedDecodingContainer<Key> {
-        if schema == .any() { schema = .object([:]) }
-        return KeyedDecodingContainer(Members(probe: self))
-    }
-
-    /// A member is optional if the type first asks whether it is there.
-    private func add(_ key: any CodingKey, _ member: JSONSchema) {
-        guard var members = schema.properties else { return }
-        let isOptional = members.updateValue(member, forKey: key.stringValue) != nil
-        schema = .object(members, required: schema.requiredNames + (isOptional ? [] : [key.stringValue]))
-    }
-
-    private func addOptional(_ key: any CodingKey) {
-        guard let members = schema.properties else { return }
-        schema = .object(
-            members.merging([key.stringValue: .any()]) { known, _ in known }, required: schema.requiredNames)
-    }
-
-    private struct Members<Key: CodingKey>: KeyedDecodingContainerProtocol {
-        let probe: Probe
-
-        var codingPath: [any CodingKey] { probe.codingPath }
-        var allKeys: [Key] { [] }
-
-        private func member(_ key: Key) -> Probe { Probe(codingPath: codingPath + [key], enclosing: probe.enclosing) }
-
-        func contains(_ key: Key) -> Bool {
-            probe.addOptional(key)
-            return true
+    private func examine(_ type: any Decodable.Type) -> Finding {
+        let cases = (type as? any RawRepresentable.Type)?.knownCases ?? []
+        let names = cases.compactMap { $0.rawValue as? String }
+        let text = (names.prefix(1) + Self.texts).first { trial(type, text: $0).value != nil } ?? Self.texts[0]
+        var trials: [DecodingTrial] = []
+        while trials.count < min(Self.variantsMax, max(2, trials.map(\.choices).max() ?? 0)) {
+            trials.append(trial(type, variant: trials.count, text: text))
+        }
+        let values: [Any] = cases.isEmpty ? trials.compactMap(\.value) : cases.map { $0 as Any }
+        /// Whether the type has a way out if this part is missing or has another form.
+        func tolerates(_ part: DecodingTrial.Part) -> Bool {
+            let variant = trials.firstIndex { $0.reads.contains { $0.part == part } } ?? 0
+            return trial(type, variant: variant, text: text, wrong: part).hasGoneOn
         }
 
-        func decodeNil(forKey _: Key) -> Bool { false }
-
-        func decode<Value: Decodable>(_ type: Value.Type, forKey key: Key) throws -> Value {
-            let member = member(key)
-            let value = try member.decode(type)
-            probe.add(key, member.schema)
-            return value
+        let forms = trials.flatMap(\.reads).filter { $0.part == .whole }.map(\.schema)
+        guard var schema = forms.first, forms.allSatisfy({ $0 == schema }), !tolerates(.whole) else {
+            return Finding(schema: .any(), values: values)
         }
-
-        func decodeIfPresent<Value: Decodable>(_ type: Value.Type, forKey key: Key) throws -> Value? {
-            probe.addOptional(key)
-            probe.add(key, try member(key).schema(of: type))
-            return nil
+        if schema == .string(), !names.isEmpty {
+            let others = Set(["no such case"] + names.flatMap { [$0.uppercased(), $0.lowercased()] }).subtracting(names)
+            let isClosed = others.allSatisfy { trial(type, text: $0).value == nil }
+            if isClosed, names.allSatisfy({ trial(type, text: $0).value != nil }) { schema = .string(values: names) }
+        } else if trials[0].isKeyed, values.first.map({ Mirror(reflecting: $0).displayStyle }) != .enum {
+            // Not for an enum, because each of its cases has other members.
+            schema = object(type, trials, tolerates)
         }
-
-        private var nested: Unsupported { probe.unsupported("a type reads a nested container itself") }
-
-        func nestedContainer<Inner>(keyedBy _: Inner.Type, forKey _: Key) throws -> KeyedDecodingContainer<Inner> {
-            throw nested
-        }
-        func nestedUnkeyedContainer(forKey _: Key) throws -> any UnkeyedDecodingContainer { throw nested }
-        func superDecoder() throws -> any Decoder { throw nested }
-        func superDecoder(forKey _: Key) throws -> any Decoder { throw nested }
+        return Finding(schema: schema, values: values)
     }
+
+    private func object(
+        _ type: any Decodable.Type, _ trials: [DecodingTrial], _ tolerates: (DecodingTrial.Part) -> Bool
+    ) -> JSONSchema {
+        var members: [String: JSONSchema] = [:]
+        var types: [String: any Decodable.Type] = [:]
+        for read in trials.flatMap(\.reads) {
+            guard case .member(let name) = read.part else { continue }
+            members[name] = (members[name] ?? read.schema) == read.schema ? read.schema : .any()
+            types[name] = read.type
+        }
+        // A trial that has failed has not come to the later members.
+        let complete = trials.filter { $0.value != nil }
+        let needs = (complete.isEmpty ? trials : complete).map(\.neededMembers)
+        var required = needs.dropFirst().reduce(needs[0]) { $0.intersection($1) }
+        for name in members.keys.sorted() where tolerates(.member(name)) {
+            members[name] = .any()
+            required.remove(name)
+        }
+        for (name, value) in defaults(of: type) {
+            guard let member = types[name], trials.contains(where: { $0.insistsOn(name) }) else {
+                // The decoding may have stopped before this member.
+                if complete.isEmpty, members[name] == nil { continue }
+                let why = members[name] == nil ? "has no such member" : "needs no default for an optional member"
+                flaws.append("\(type).defaults has '\(name)', but the type \(why); correct or remove it")
+                continue
+            }
+            do { try member.check(default: value) } catch {
+                flaws.append("\(type).defaults has a value for '\(name)' that is not a valid \(member); correct it")
+            }
+            required.remove(name)
+            if let json = try? JSONValue(Array(value.text.utf8)) { members[name]?.keywords["default"] = json }
+        }
+        return .object(members, required: Array(required))
+    }
+
+    private func defaults(of type: any Decodable.Type) -> [(name: String, value: RawJSON)] {
+        do { return try (type as? any DecodableWithDefaults.Type)?.defaultMembers() ?? [] } catch {
+            flaws.append(error.description)
+            return []
+        }
+    }
+}
+
+extension Decodable {
+    fileprivate static func check(default value: RawJSON) throws {
+        _ = try PayloadCoding.decode(default: value, as: Self.self)
+    }
+}
+
+extension Numeric {
+    fileprivate static var oneAndTwo: [Any] { [1 as Self, 2 as Self] }
+}
+
+extension RawRepresentable {
+    /// Empty if this is no enum, and not `CaseIterable` either.
+    fileprivate static var knownCases: [any RawRepresentable] {
+        guard let listed = self as? any CaseIterable.Type else { return PlainEnum.cases(of: Self.self) }
+        return listed.listedCases.compactMap { $0 as? Self }
+    }
+}
+
+extension CaseIterable {
+    fileprivate static var listedCases: [Any] { allCases.map { $0 as Any } }
 }
 
 /// A type that holds other values, but can be empty.
 private protocol Holder {
-    static var empty: Self { get }
-    static func schema(using probe: Probe) throws -> JSONSchema
+    static func finding(using inference: SchemaInference) -> SchemaInference.Finding
 }
 
 extension Array: Holder where Element: Decodable {
-    fileprivate static var empty: Self { [] }
-    fileprivate static func schema(using probe: Probe) throws -> JSONSchema {
-        .array(of: try probe.schema(of: Element.self))
+    /// It has an element if possible, because a type can refuse an empty list.
+    fileprivate static func finding(using inference: SchemaInference) -> SchemaInference.Finding {
+        let element = inference.finding(of: Element.self)
+        let value: Self = element.values.prefix(1).compactMap { $0 as? Element }
+        return .init(schema: .array(of: element.schema), values: [value])
     }
 }
 
 extension Set: Holder where Element: Decodable {
-    fileprivate static var empty: Self { [] }
-    fileprivate static func schema(using probe: Probe) throws -> JSONSchema { try [Element].schema(using: probe) }
-}
-
-extension Dictionary: Holder where Value: Decodable {
-    fileprivate static var empty: Self { [:] }
-    fileprivate static func schema(using probe: Probe) throws -> JSONSchema {
-        // With other keys, Swift writes a list of keys and values in turn.
-        let isObject = Key.self == String.self || Key.self == Int.self || Key.self is any CodingKeyRepresentable.Type
-        return isObject ? .map(of: try probe.schema(of: Value.self)) : .array(of: .any())
+    fileprivate static func finding(using inference: SchemaInference) -> SchemaInference.Finding {
+        let list = [Element].finding(using: inference)
+        return .init(schema: list.schema, values: [Self(list.values.first as? [Element] ?? [])])
     }
 }
 
-/// Only as an element of a collection, where it can be null. ``JSONSchema`` has no keyword for that.
-extension Optional: Holder {
-    fileprivate static var empty: Self { nil }
-    fileprivate static func schema(using _: Probe) -> JSONSchema { .any() }
+extension Dictionary: Holder where Value: Decodable {
+    fileprivate static func finding(using inference: SchemaInference) -> SchemaInference.Finding {
+        // With other keys, Swift writes a list of keys and values in turn.
+        let isObject = Key.self == String.self || Key.self == Int.self || Key.self is any CodingKeyRepresentable.Type
+        let schema: JSONSchema = isObject ? .map(of: inference.finding(of: Value.self).schema) : .array(of: .any())
+        return .init(schema: schema, values: [Self()])
+    }
 }
 
-extension CaseIterable where Self: RawRepresentable {
-    fileprivate static var schemaAndFirstCase: (schema: JSONSchema, value: Any)? {
-        guard let first = allCases.first else { return nil }
-        if RawValue.self is any BinaryInteger.Type { return (.integer(), first) }
-        let names = allCases.compactMap { $0.rawValue as? String }
-        return names.isEmpty ? nil : (.string(values: names), first)
+/// As an element of a collection or in a property wrapper, where it can be null. ``JSONSchema`` has no keyword for that.
+extension Optional: Holder {
+    fileprivate static func finding(using _: SchemaInference) -> SchemaInference.Finding {
+        .init(schema: .any(), values: [Self.none as Any])
     }
 }

@@ -50,7 +50,9 @@ package struct NoopParameters: JobParameters {
     package static let definition = JobDefinition(
         NoopParameters.self, summary: "does nothing; for tests and benchmarks", timeout: .seconds(900)
     ) { (parameters: NoopParameters, context: JobContext) async throws -> Void in
-        for index in 0..<(parameters.lines ?? 0) { context.log("line \(index + 1) of a job that does nothing else") }
+        for index in 0..<(parameters.lines ?? 0) {
+            context.logger.info("line \(index + 1) of a job that does nothing else")
+        }
         for number in 0..<(parameters.steps ?? 0) { _ = try await context.step("step-\(number)") { number } }
         if let limit = parameters.limit {
             try await context.limits.spend(1, of: limit)

@@ -10,6 +10,7 @@ package struct SubsystemNotice: Sendable, Equatable, Codable {
         case noQueue = "no_queue"
         case blockedThreads = "blocked_threads"
         case stuckDecoding = "stuck_decoding"
+        case undecodableJob = "undecodable_job"
         case lockedJob = "locked_job"
         case refusedJob = "refused_job"
         case circuitOpen = "circuit_open"
@@ -69,6 +70,13 @@ extension SubsystemNotice {
     package static func stuckDecoding(key: String) -> SubsystemNotice {
         SubsystemNotice(
             .stuckDecoding, "decoding or validating a payload does not end, for the job \(key)", subject: key)
+    }
+
+    package static func undecodableJob(of type: JobType, key: String) -> SubsystemNotice {
+        SubsystemNotice(
+            .undecodableJob,
+            "jobs of \(type) were sent for another release, and no worker can decode them, such as \(key)",
+            subject: type.name)
     }
 
     package static func lockedJob(key: String) -> SubsystemNotice {

@@ -110,6 +110,12 @@ extension FleetStore {
         return try await pool.execute(query).map { (schema: $0.schema, isLive: $0.isLive) }
     }
 
+    /// The schemas that workers have had for each of these types, by its name. The latest comes first.
+    package func schemaHistory(of types: [JobType]) async throws -> [String: [String]] {
+        let rows = try await pool.execute(SQL.schemaHistory(types: types.map { $0.name }))
+        return Dictionary(grouping: rows) { $0.name }.mapValues { rows in rows.map { $0.schema } }
+    }
+
     /// Something that still needs a subsystem, or nil.
     package func need(ofSubsystem name: String) async throws -> SubsystemNeed? {
         let row = try await pool.execute(SQL.needsSubsystem(subsystem: name))

@@ -20,7 +20,8 @@ from unnest(@types::text[], @summaries::text[], @schemas::text[], @attempts_max:
 order by name
 on conflict (name) do update
 set summary = excluded.summary, schema = excluded.schema, attempts_max = excluded.attempts_max,
-    timeout_ms = excluded.timeout_ms, repeatable = excluded.repeatable
+    timeout_ms = excluded.timeout_ms, repeatable = excluded.repeatable,
+    earlier_schemas = (array_remove(stored.schema || stored.earlier_schemas, excluded.schema))[1:8]
 where (stored.summary, stored.schema, stored.attempts_max, stored.timeout_ms, stored.repeatable)
     is distinct from (excluded.summary, excluded.schema, excluded.attempts_max, excluded.timeout_ms, excluded.repeatable);
 
@@ -63,6 +64,13 @@ where types ->> @type::text is not null
   and (types ->> @type::text, release, version) is distinct from (@schema::text, @release::text, @version::text)
 union all
 select schema, false from gaia.job_type where name = @type::text and schema is distinct from @schema::text;
+
+-- name: schemaHistory :many
+-- The schemas that workers have had for these types. For each type, the latest comes first.
+select job_type.name, version.schema
+from gaia.job_type, unnest(job_type.schema || job_type.earlier_schemas) with ordinality as version (schema, position)
+where job_type.name = any (@types::text[])
+order by job_type.name, version.position;
 
 -- name: subsystemSetMode :one
 -- Sets a subsystem's mode. If remote workers serve the subsystem, we refuse any mode but 'fair'.

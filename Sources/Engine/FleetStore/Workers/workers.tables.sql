@@ -107,5 +107,7 @@ create table gaia.job_type (
     -- False if its effect must not be repeated.
     repeatable boolean not null,
     -- The backoff for jobs without their own. Null if the type has none, or if its workers apply their retry policy themselves.
-    backoff text
+    backoff text,
+    -- The other schemas that workers have had for the type, the latest first; at most 8. Jobs that were sent for them can still wait.
+    earlier_schemas text[] not null default '{}'
 );

@@ -102,9 +102,8 @@ actor PartialFile {
     func suspend() async {
         guard state.isResumable else { return await discard() }
         do { try await sink?.suspend() } catch {
-            context.log(
-                "the next attempt downloads the last bytes again, because they were not saved: \(error)",
-                level: .warning)
+            context.logger.warning(
+                "the next attempt downloads the last bytes again, because they were not saved: \(error)")
         }
     }
 
@@ -115,8 +114,8 @@ actor PartialFile {
         // A job's first claim has nothing before it.
         guard context.token > 1 else { return }
         do { try await files.discardEarlierWrites(to: target) } catch {
-            context.log(
-                "if an earlier attempt has left a part of the file, the sweep removes it: \(error)", level: .warning)
+            context.logger.warning(
+                "if an earlier attempt has left a part of the file, the sweep removes it: \(error)")
         }
     }
 }

@@ -1,0 +1,216 @@
+import FoundationEssentials
+
+/// Encodes a value so that equal values give the same text: the elements of each set are sorted, and arrays keep their order.
+///
+/// The order of a `Set` differs between processes, and even between two equal sets. So does that of a dictionary that Swift writes as
+/// a list of keys and values. The same job would then look like another one with the same key, which is a conflict.
+///
+/// An encoder cannot tell a set from an array, because both ask for a list. So this type puts itself between the encoder and each value.
+struct FixedOrder<Value: Encodable>: Encodable {
+    let value: Value
+    let pass: OrderingPass
+
+    func encode(to encoder: any Encoder) throws {
+        if Value.self is any PlainValue.Type { return try encoder.write(value) }
+        if Value.self is any OrderedCollection.Type, let collection = value as? any OrderedCollection {
+            return try collection.encode(to: encoder, in: pass)
+        }
+        if let wrapped = try pass.wrappedValue(of: value) { return try encoder.write(wrapped, in: pass) }
+        try value.encode(to: OrderingEncoder(base: encoder, pass: pass, owner: Value.self))
+    }
+}
+
+/// One encoding of a document.
+///
+/// A property wrapper often calls `wrappedValue.encode(to: encoder)`. Its set then writes a list without passing through ``FixedOrder``.
+/// So the first pass notes the types that write lists. If there are any, a second pass looks for the sets in them.
+final class OrderingPass {
+    private let snakeCase: Bool
+    private var listWriters: Set<ObjectIdentifier> = []
+    private var isSecond = false
+
+    private init(snakeCase: Bool) { self.snakeCase = snakeCase }
+
+    static func text<Value: Encodable>(of value: Value, snakeCase: Bool) throws -> String {
+        let pass = OrderingPass(snakeCase: snakeCase)
+        let text = try pass.text(of: value)
+        if pass.listWriters.isEmpty { return text }
+        pass.isSecond = true
+        return try pass.text(of: value)
+    }
+
+    fileprivate func text(of value: some Encodable) throws -> String {
+        try PayloadCoding.text(of: FixedOrder(value: value, pass: self), snakeCase: snakeCase)
+    }
+
+    fileprivate func noteList(of type: any Any.Type) { listWriters.insert(ObjectIdentifier(type)) }
+
+    /// The stored property that is written exactly as the whole value is, if there is one. It can take the value's place.
+    fileprivate func wrappedValue<Value: Encodable>(of value: Value) throws -> (any Encodable)? {
+        guard isSecond, listWriters.contains(ObjectIdentifier(Value.self)) else { return nil }
+        let whole = try PayloadCoding.text(of: value, snakeCase: snakeCase)
+        // Only collections and structs, because a class can refer back to its owner.
+        let properties = Mirror(reflecting: value).children.filter { !(type(of: $0.value) is AnyClass) }
+        // `try?`: a property that cannot be encoded is not the one that was written.
+        return properties.compactMap { $0.value as? any Encodable }.first {
+            (try? PayloadCoding.text(of: $0, snakeCase: snakeCase)) == whole
+        }
+    }
+
+    /// A list of these texts, sorted by their keys: numbers by their value, and all else by its bytes.
+    fileprivate func list(_ entries: [(key: String, text: String)]) -> RawJSON {
+        let sorted = entries.map { (number: Double($0.key) ?? .infinity, key: $0.key.utf8, text: $0.text) }.sorted {
+            $0.number == $1.number ? $0.key.lexicographicallyPrecedes($1.key) : $0.number < $1.number
+        }
+        return RawJSON(unchecked: "[" + sorted.map(\.text).joined(separator: ",") + "]")
+    }
+}
+
+/// A value without a set or a type of the user in it. JSON coders get it as it is: they are faster then, and they treat some of these
+/// types specially.
+protocol PlainValue {}
+
+extension String: PlainValue {}
+extension Bool: PlainValue {}
+extension Int: PlainValue {}
+extension Int8: PlainValue {}
+extension Int16: PlainValue {}
+extension Int32: PlainValue {}
+extension Int64: PlainValue {}
+extension UInt: PlainValue {}
+extension UInt8: PlainValue {}
+extension UInt16: PlainValue {}
+extension UInt32: PlainValue {}
+extension UInt64: PlainValue {}
+extension Int128: PlainValue {}
+extension UInt128: PlainValue {}
+extension Float: PlainValue {}
+extension Double: PlainValue {}
+extension Decimal: PlainValue {}
+extension Date: PlainValue {}
+extension Data: PlainValue {}
+extension URL: PlainValue {}
+extension RawJSON: PlainValue {}
+extension Optional: PlainValue where Wrapped: PlainValue {}
+extension Array: PlainValue where Element: PlainValue {}
+extension Dictionary: PlainValue where Key == String, Value: PlainValue {}
+
+/// A collection that can write itself in a fixed order.
+private protocol OrderedCollection {
+    func encode(to encoder: any Encoder, in pass: OrderingPass) throws
+}
+
+extension Array: OrderedCollection where Element: Encodable {
+    fileprivate func encode(to encoder: any Encoder, in pass: OrderingPass) throws {
+        var list = encoder.unkeyedContainer()
+        for element in self { try list.encode(FixedOrder(value: element, pass: pass)) }
+    }
+}
+
+extension Set: OrderedCollection where Element: Encodable {
+    fileprivate func encode(to encoder: any Encoder, in pass: OrderingPass) throws {
+        try encoder.write(pass.list(map(pass.text).map { (key: $0, text: $0) }))
+    }
+}
+
+extension Dictionary: OrderedCollection where Key: Encodable, Value: Encodable {
+    fileprivate func encode(to encoder: any Encoder, in pass: OrderingPass) throws {
+        if Key.self == String.self || Key.self == Int.self || Key.self is any CodingKeyRepresentable.Type {
+            // This is an object, and the encoder sorts its members.
+            return try encoder.write(mapValues { FixedOrder(value: $0, pass: pass) })
+        }
+        let entries = try map { key, value -> (key: String, text: String) in
+            let key = try pass.text(of: key)
+            return (key, try key + "," + pass.text(of: value))
+        }
+        try encoder.write(pass.list(entries))
+    }
+}
+
+extension Encoder {
+    fileprivate func write(_ value: some Encodable) throws {
+        var container = singleValueContainer()
+        try container.encode(value)
+    }
+
+    fileprivate func write(_ value: some Encodable, in pass: OrderingPass) throws {
+        try FixedOrder(value: value, pass: pass).encode(to: self)
+    }
+}
+
+private struct OrderingEncoder: Encoder, SingleValueEncodingContainer {
+    let base: any Encoder
+    let pass: OrderingPass
+    /// The type that writes to it.
+    var owner: (any Any.Type)?
+
+    var codingPath: [any CodingKey] { base.codingPath }
+    var userInfo: [CodingUserInfoKey: Any] { base.userInfo }
+
+    func container<Key: CodingKey>(keyedBy keys: Key.Type) -> KeyedEncodingContainer<Key> {
+        KeyedEncodingContainer(OrderingMembers(base: base.container(keyedBy: keys), pass: pass))
+    }
+
+    func unkeyedContainer() -> any UnkeyedEncodingContainer {
+        if let owner { pass.noteList(of: owner) }
+        return OrderingElements(base: base.unkeyedContainer(), pass: pass)
+    }
+
+    func singleValueContainer() -> any SingleValueEncodingContainer { self }
+
+    func encodeNil() throws {
+        var container = base.singleValueContainer()
+        try container.encodeNil()
+    }
+
+    func encode(_ value: some Encodable) throws { try base.write(value, in: pass) }
+}
+
+private struct OrderingMembers<Key: CodingKey>: KeyedEncodingContainerProtocol {
+    var base: KeyedEncodingContainer<Key>
+    let pass: OrderingPass
+
+    var codingPath: [any CodingKey] { base.codingPath }
+
+    // The most common members take the short way.
+    mutating func encodeNil(forKey key: Key) throws { try base.encodeNil(forKey: key) }
+    mutating func encode(_ value: String, forKey key: Key) throws { try base.encode(value, forKey: key) }
+    mutating func encode(_ value: Bool, forKey key: Key) throws { try base.encode(value, forKey: key) }
+    mutating func encode(_ value: Int, forKey key: Key) throws { try base.encode(value, forKey: key) }
+    mutating func encode(_ value: Int64, forKey key: Key) throws { try base.encode(value, forKey: key) }
+    mutating func encode(_ value: Double, forKey key: Key) throws { try base.encode(value, forKey: key) }
+
+    mutating func encode(_ value: some Encodable, forKey key: Key) throws {
+        try base.encode(FixedOrder(value: value, pass: pass), forKey: key)
+    }
+
+    mutating func nestedContainer<Inner>(keyedBy keys: Inner.Type, forKey key: Key) -> KeyedEncodingContainer<Inner> {
+        KeyedEncodingContainer(
+            OrderingMembers<Inner>(base: base.nestedContainer(keyedBy: keys, forKey: key), pass: pass))
+    }
+    mutating func nestedUnkeyedContainer(forKey key: Key) -> any UnkeyedEncodingContainer {
+        OrderingElements(base: base.nestedUnkeyedContainer(forKey: key), pass: pass)
+    }
+    mutating func superEncoder() -> any Encoder { OrderingEncoder(base: base.superEncoder(), pass: pass) }
+    mutating func superEncoder(forKey key: Key) -> any Encoder {
+        OrderingEncoder(base: base.superEncoder(forKey: key), pass: pass)
+    }
+}
+
+private struct OrderingElements: UnkeyedEncodingContainer {
+    var base: any UnkeyedEncodingContainer
+    let pass: OrderingPass
+
+    var codingPath: [any CodingKey] { base.codingPath }
+    var count: Int { base.count }
+
+    mutating func encodeNil() throws { try base.encodeNil() }
+    mutating func encode(_ value: some Encodable) throws { try base.encode(FixedOrder(value: value, pass: pass)) }
+    mutating func nestedContainer<Inner>(keyedBy keys: Inner.Type) -> KeyedEncodingContainer<Inner> {
+        KeyedEncodingContainer(OrderingMembers(base: base.nestedContainer(keyedBy: keys), pass: pass))
+    }
+    mutating func nestedUnkeyedContainer() -> any UnkeyedEncodingContainer {
+        OrderingElements(base: base.nestedUnkeyedContainer(), pass: pass)
+    }
+    mutating func superEncoder() -> any Encoder { OrderingEncoder(base: base.superEncoder(), pass: pass) }
+}
