@@ -26,10 +26,10 @@ extension Worker {
 }
 
 extension FleetClient {
-    /// Creates a client for the broker of the settings. It connects when it runs.
+    /// Creates a client for the broker of the settings. It connects at its first use.
     ///
     /// - Parameters:
-    ///   - settings: has `amqp.url` and `amqp.password_file`.
+    ///   - settings: has `amqp.url`, `amqp.password_file` and `limits.payload_bytes`.
     ///   - name: the producer's name in the ledger and in RabbitMQ's management UI.
     ///   - web: only for what reads or changes the ledger. A request there is repeated for `timeout`.
     ///   - middleware: called around each `send`.
@@ -41,6 +41,8 @@ extension FleetClient {
         middleware: [any JobMiddleware] = [],
         timeout: Duration = .seconds(30), logger: Logger
     ) throws(ConfigurationError) {
-        self.init(try settings.amqp(name), web: web, middleware: middleware, timeout: timeout, logger: logger)
+        self.init(
+            try settings.amqp(name), web: web, middleware: middleware, timeout: timeout,
+            payloadBytesMax: settings.shared.payloadBytesMax, logger: logger)
     }
 }

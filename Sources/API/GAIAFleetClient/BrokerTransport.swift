@@ -3,6 +3,7 @@ import FleetBroker
 import FleetModel
 import GAIAFleetJobs
 import Logging
+import Synchronization
 import SystemThreads
 
 /// Keeps the order of groups when jobs are sent in several parts. If a job must be sent again, the later jobs of its group are not
@@ -28,82 +29,73 @@ package struct GroupGaps {
     }
 }
 
-/// The two connections of a client: one publishes, the other has the reply queue. Immediate jobs go directly to their queue.
-/// Scheduled jobs, and those with a priority or a group, go to the dispatcher.
+/// Sends a client's jobs to the broker. Immediate jobs go directly to their queue. Scheduled jobs, and those with a priority or a group,
+/// go to the dispatcher.
 ///
-/// After a reconnect it publishes the jobs again whose results are still expected. A worker recognises such a repeat by its key and
-/// runs nothing. It replies with the stored result, or when the job ends.
+/// Each use opens a ``BrokerLink`` if there is none. So a client works wherever it is used: also while the services of a process are
+/// still being created, or after it has stopped. The link is closed when the last `run` ends, or when the transport is released.
 package final class BrokerTransport: JobTransport {
-    private let producer: JobProducer
-    private let queue: ReplyQueue
-    private let pending: PendingReplies
+    private struct State {
+        var link: BrokerLink?
+        /// How many calls of `run` have not ended.
+        var runs = 0
+    }
+
+    private let configuration: AMQPConfiguration
+    private let pending = PendingReplies()
     private let requests: WebTransport
-    private let name: String
+    private let state = Mutex(State())
     private let timeout: Duration
     private let logger: Logger
 
     /// - Parameter timeout: how long to wait for the broker's confirms.
     package init(_ configuration: AMQPConfiguration, web: WebAccess? = nil, timeout: Duration, logger: Logger) {
         requests = WebTransport(web, timeout: timeout)
-        let pending = PendingReplies()
-        self.pending = pending
-        producer = JobProducer(configuration, publishTimeout: timeout, logger: logger)
-        queue = ReplyQueue(configuration, logger: logger) { event in
-            switch event {
-            case .connected, .consumerRestored: pending.queueCreated()
-            default: break
-            }
-        }
-        name = configuration.connectionName
-        self.timeout = timeout
-        self.logger = logger
+        (self.configuration, self.timeout, self.logger) = (configuration, timeout, logger)
     }
+
+    deinit { state.withLock { $0.link }?.task.cancel() }
 
     package func run() async throws {
-        do {
-            try await withThrowingTaskGroup(of: Void.self) { group in
-                group.addTask { try await self.producer.run() }
-                group.addTask { try await self.queue.consumer.run() }
-                group.addTask {
-                    for await batch in self.queue.consumer.deliveries {
-                        for delivery in batch { self.pending.arrived(delivery) }
-                        self.queue.consumer.acknowledge(batch.map(\.tag))
-                    }
-                }
-                group.addTask { await self.askForLostReplies() }
-                try await group.next()
-                // Cancelling closes the connections cleanly.
-                group.cancelAll()
-                try await group.waitForAll()
-            }
-        } catch {
-            pending.end(error)
-            throw error
+        state.withLock { state in
+            state.runs += 1
+            _ = open(&state)
         }
-        pending.end(
-            FleetClientError.unavailable(
-                "the client has stopped; send and wait while it runs, for example inside withConnection"))
+        // This returns when the task is cancelled, or when the link has failed.
+        let failure = await pending.awaitEnd()
+        let last = state.withLock { state -> BrokerLink? in
+            state.runs -= 1
+            guard state.runs == 0, let last = state.link else { return nil }
+            state.link = nil
+            pending.end(last.number, Self.stopped)
+            return last
+        }
+        last?.task.cancel()
+        await last?.task.value
+        if let failure { throw failure }
     }
 
-    private func askForLostReplies() async {
-        var failures = 0
-        while !Task.isCancelled {
-            let (messages, generation) = pending.lost(atMost: FleetClient.jobsMax)
-            if messages.isEmpty {
-                await pending.losses.wait(atMost: .seconds(60))
-                continue
-            }
-            let outcomes = await producer.publisher.publish(messages)
-            pending.repeated(zip(messages, outcomes).filter { $1 == .confirmed }.map(\.0), generation: generation)
-            guard let outcome = outcomes.first(where: { $0 != .confirmed }), !Task.isCancelled else {
-                failures = 0
-                continue
-            }
-            failures += 1
-            logger.warning("results may be lost, and asking for them again has failed; this is retried: \(outcome)")
-            // Cancellation ends the sleep and then the loop.
-            try? await Task.sleep(for: RetryLoop(cap: .seconds(10)).pause(afterFailure: failures))
+    private static let stopped = FleetClientError.unavailable(
+        "the client has stopped while this call waited for the broker; if you repeat the call, it connects again")
+
+    /// The current link. One that has failed is replaced, because an operator can have fixed the cause.
+    private func open(_ state: inout State) -> BrokerLink {
+        if let link = state.link, !pending.hasEnded { return link }
+        let link = BrokerLink(configuration, pending: pending, timeout: timeout, logger: logger)
+        state.link = link
+        return link
+    }
+
+    private func open() -> BrokerLink { state.withLock { open(&$0) } }
+
+    /// - Returns: a link whose reply queue exists.
+    private func connected(within limit: Duration) async throws -> BrokerLink {
+        let link = open()
+        guard try await pending.awaitQueue(within: limit) else {
+            throw FleetClientError.unavailable(
+                "no reply queue could be declared within \(limit); check that the broker is reachable")
         }
+        return link
     }
 
     // MARK: The ledger
@@ -144,20 +136,25 @@ package final class BrokerTransport: JobTransport {
     }
 
     /// The result cannot come to the reply queue. After a reconnect we would publish the job again, even if it was rolled back.
-    package func send(_ document: JobDocument, in transaction: (String, String) async throws -> Void) async throws
-        -> PendingResult
+    package func send(_ document: JobDocument, in query: (String, String) async throws -> String?) async throws
+        -> SentJob
     {
         var job = RawJSON(unchecked: document.line)
         if let traceparent = document.job.traceparent {
             job = try job.setting(RawJSON(encoding: ["traceparent": traceparent], as: "the trace context"))
         }
-        try await transaction("select gaia.enqueue_json($1)", job.text)
-        return result(of: document.job.identity)
+        let answer = try await query("select gaia.enqueue_json($1)", job.text)
+        let arrival: JobArrival = answer == "scheduled" ? .new : answer == "duplicate" ? .repeated(nil) : .unknown
+        return SentJob(arrival, result: result(of: document.job.identity))
+    }
+
+    package func reschedule(_ job: JobIdentity, to time: String?, after delay: Duration?) async throws {
+        _ = try await request("POST", job.path + "/reschedule", ["at": time, "delay_ms": delay?.milliseconds])
     }
 
     // MARK: Sending
 
-    package func send(_ documents: [JobDocument]) async throws -> [PendingResult] {
+    package func send(_ documents: [JobDocument]) async throws -> [SentJob] {
         let (reports, results) = try await expectingResults(of: documents, within: timeout) { documents in
             var reports = try await enqueue(documents, within: timeout)
             // The connection was lost before the confirm. The keys make a second try harmless.
@@ -169,11 +166,34 @@ package final class BrokerTransport: JobTransport {
             return reports
         }
         try Self.requireSafe(documents, reports)
-        return results
+        warnOfEndedJobs(reports)
+        let isDirect = RequestDependencies.areDirect(documents)
+        return reports.indices.map { line -> SentJob in
+            let report = reports[line]
+            let arrival: JobArrival =
+                report.status == .duplicate ? .repeated(report.jobState) : isDirect[line] ? .unknown : .new
+            return SentJob(arrival, result: results[line])
+        }
+    }
+
+    /// A sender that ignores its handles must still learn that a job will not run.
+    private func warnOfEndedJobs(_ reports: [EnqueueResult]) {
+        let ended = reports.filter { $0.jobState?.isFinal == true && $0.jobState != .succeeded }
+        guard let first = ended.first, let state = first.jobState else { return }
+        let others = ended.count > 1 ? ". So have \(ended.count - 1) more jobs of this call" : ""
+        logger.warning(
+            "the job '\(first.key)' was sent before, and has ended as \(state.rawValue)\(others). A repeat does not run; use a new key, or retry the job"
+        )
     }
 
     package func put(schedule: JobDocument) async throws {
-        try Self.requireSafe([schedule], try await request([schedule], within: timeout))
+        var reports = try await request([schedule], within: timeout)
+        if reports[0].status == .invalid {
+            // At the first deploy, the fleet does not know a type until its worker has started.
+            let advice = "If this program has the type's handler, declare the schedule in its JobDefinition instead"
+            reports[0].message = "\(reports[0].message ?? "the schedule is not valid"). \(advice)"
+        }
+        try Self.requireSafe([schedule], reports)
     }
 
     private static func requireSafe(_ documents: [JobDocument], _ reports: [EnqueueResult]) throws {
@@ -194,7 +214,7 @@ package final class BrokerTransport: JobTransport {
     package func expectingResults(
         of documents: [JobDocument], within limit: Duration, send: ([JobDocument]) async throws -> [EnqueueResult]
     ) async throws -> (reports: [EnqueueResult], results: [PendingResult]) {
-        try await awaitQueue(within: limit)
+        let queue = try await connected(within: limit).queue
         let tickets = documents.map { pending.expect($0.job.key) }
         let documents = zip(documents, tickets).map { document, ticket in
             document.with { ($0.replyTo, $0.correlationID) = (queue.name, ticket.id) }
@@ -204,7 +224,11 @@ package final class BrokerTransport: JobTransport {
         for (index, ticket) in tickets.enumerated() where reports[index].isSafe {
             // A repeat does not start a delayed job early, because the ledger has the job by now.
             pending.confirmed(ticket, again: documents[index].job.message())
-            results.append { [pending] limit in try await pending.reply(to: ticket, within: limit) }
+            results.append { [self] limit in
+                // A new link asks for the results that an earlier one has not got.
+                if !pending.isAnswered(ticket) { _ = open() }
+                return try await pending.reply(to: ticket, within: limit)
+            }
         }
         return (reports, results)
     }
@@ -212,10 +236,8 @@ package final class BrokerTransport: JobTransport {
     /// - Parameter limit: how long to wait for the reply queue, and for the dispatcher.
     /// - Returns: a report for each job, in the same order.
     package func enqueue(_ documents: [JobDocument], within limit: Duration) async throws -> [EnqueueResult] {
-        try await awaitQueue(within: limit)
-        // Only the dispatcher can refuse a job together with its upstream job.
-        let dependencies = RequestDependencies(documents)
-        let isDirect = documents.indices.map { documents[$0].isDirect && !dependencies.needsLedger($0) }
+        let producer = try await connected(within: limit).producer
+        let isDirect = RequestDependencies.areDirect(documents)
         var now = await producer.enqueue(zip(documents, isDirect).filter(\.1).map(\.0.job))[...]
         var later = try await request(zip(documents, isDirect).filter { !$1 }.map(\.0), within: limit)[...]
         return isDirect.map { $0 ? now.removeFirst() : later.removeFirst() }
@@ -265,14 +287,15 @@ package final class BrokerTransport: JobTransport {
     private func ask(_ body: [UInt8], traceparent: String?, within limit: Duration) async throws -> (
         outcome: AMQPPublishOutcome, answer: RawJSON?
     ) {
-        try await awaitQueue(within: limit)
+        let link = try await connected(within: limit)
+        let (queue, producer) = (link.queue, link.producer)
         let ticket = pending.expect("request")
         var properties = AMQPProperties()
         properties.contentType = "application/json"
         properties.messageID = "\(queue.name)/\(ticket.id)"
         properties.correlationID = ticket.id
         properties.replyTo = queue.name
-        properties.appID = name
+        properties.appID = configuration.connectionName
         properties.headers[ChangeID.header.lowercased()] = .string(ChangeID().description)
         if let traceparent { properties.headers[JobHeader.traceparent] = .string(traceparent) }
         let message = AMQPMessage(
@@ -287,13 +310,13 @@ package final class BrokerTransport: JobTransport {
         }
         return (outcome, RawJSON(unchecked: String(decoding: reply, as: UTF8.self)))
     }
+}
 
-    private func awaitQueue(within limit: Duration) async throws {
-        guard try await pending.awaitQueue(within: limit) else {
-            throw FleetClientError.unavailable(
-                "no reply queue could be declared within \(limit); check that the broker is reachable and that the client runs"
-            )
-        }
+extension RequestDependencies {
+    /// For each job, whether it goes directly to its queue. Only the dispatcher can refuse a job together with its upstream job.
+    fileprivate static func areDirect(_ documents: [JobDocument]) -> [Bool] {
+        let dependencies = RequestDependencies(documents)
+        return documents.indices.map { documents[$0].isDirect && !dependencies.needsLedger($0) }
     }
 }
 

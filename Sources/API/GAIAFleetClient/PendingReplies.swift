@@ -30,16 +30,41 @@ final class PendingReplies: Sendable {
         /// 0 until the queue exists for the first time.
         var generation = 0
         var tickets = 0
-        /// Why no more replies can arrive.
+        /// The number of the latest link, and whether it has declared its queue.
+        var link = 0
+        var hasQueue = false
+        /// Wakes that link when ``lost(atMost:)`` can have new messages.
+        var losses = AsyncSignal()
+        /// Why no more replies can arrive on that link.
         var end: (any Error)?
     }
 
     private let state = Mutex(State())
-    /// Notified when ``lost(atMost:)`` can have new messages.
-    let losses = AsyncSignal()
 
     /// The key in `waiters` for tasks that wait for the queue. No ticket has this id.
     private static let queue = ""
+
+    /// Begins a new link. Its queue is a new generation.
+    ///
+    /// - Parameter losses: notified when ``lost(atMost:)`` can have new messages. An earlier link can still wait for its own.
+    /// - Returns: its number.
+    func begin(losses: AsyncSignal) -> Int {
+        state.withLock { state in
+            state.losses = losses
+            (state.link, state.hasQueue, state.end) = (state.link + 1, false, nil)
+            return state.link
+        }
+    }
+
+    /// Whether the latest link has ended.
+    var hasEnded: Bool { state.withLock { $0.end != nil } }
+
+    func isAnswered(_ ticket: Ticket) -> Bool {
+        let id = ticket.id
+        return state.withLock { state -> Bool in
+            if case .answered = state.entries[id] { true } else { false }
+        }
+    }
 
     // MARK: Sending
 
@@ -61,12 +86,12 @@ final class PendingReplies: Sendable {
     /// - Parameter again: the message that asks for the reply again.
     func confirmed(_ ticket: Ticket, again: AMQPMessage) {
         let id = ticket.id
-        let mustRepeat = state.withLock { state in
-            guard case .sending(let generation) = state.entries[id] else { return false }
+        let losses = state.withLock { state -> AsyncSignal? in
+            guard case .sending(let generation) = state.entries[id] else { return nil }
             state.entries[id] = .sent(again, generation: generation)
-            return generation < state.generation
+            return generation < state.generation ? state.losses : nil
         }
-        if mustRepeat { losses.notify() }
+        losses?.notify()
     }
 
     /// The messages whose replies may be lost, and the current generation.
@@ -96,12 +121,14 @@ final class PendingReplies: Sendable {
     // MARK: Receiving
 
     /// The queue was declared, and it has a consumer.
-    func queueCreated() {
-        let waiters = state.withLock { state in
+    func queueCreated(by link: Int) {
+        let waiters = state.withLock { state -> [AsyncSignal] in
+            guard link == state.link else { return [] }
             state.generation += 1
-            return state.waiters[Self.queue] ?? []
+            state.hasQueue = true
+            return (state.waiters[Self.queue] ?? []) + [state.losses]
         }
-        for waiter in waiters + [losses] { waiter.notify() }
+        for waiter in waiters { waiter.notify() }
     }
 
     func arrived(_ delivery: AMQPDelivery) {
@@ -117,9 +144,10 @@ final class PendingReplies: Sendable {
         for waiter in waiters { waiter.notify() }
     }
 
-    /// No more replies can arrive. Waits that have none throw this error.
-    func end(_ error: any Error) {
-        let waiters = state.withLock { state in
+    /// No more replies can arrive on this link. Waits that have none throw this error.
+    func end(_ link: Int, _ error: any Error) {
+        let waiters = state.withLock { state -> [AsyncSignal] in
+            guard link == state.link, state.end == nil else { return [] }
             state.end = error
             return Array(state.waiters.values.joined())
         }
@@ -128,9 +156,21 @@ final class PendingReplies: Sendable {
 
     // MARK: Waiting
 
+    /// Waits until the latest link has ended.
+    ///
+    /// - Returns: the reason; nil if the task was cancelled first.
+    func awaitEnd() async -> (any Error)? {
+        while !Task.isCancelled {
+            do { _ = try await wait(for: Self.queue, within: .seconds(3_600)) { _ -> Bool? in nil } } catch {
+                if !(error is CancellationError) { return error }
+            }
+        }
+        return nil
+    }
+
     /// - Returns: false if the queue was not created in time.
     func awaitQueue(within limit: Duration) async throws -> Bool {
-        try await wait(for: Self.queue, within: limit) { $0.generation > 0 && $0.end == nil ? true : nil } ?? false
+        try await wait(for: Self.queue, within: limit) { $0.hasQueue && $0.end == nil ? true : nil } ?? false
     }
 
     /// - Returns: the body of the reply; nil if it did not arrive in time.

@@ -18,12 +18,15 @@
 ///  JobHandle ◀── PendingReplies ◀── gaia.reply.… ◀────────────────────────────────────┘
 /// ```
 ///
-/// Use one client for the whole process. Run it as a service, or with ``withConnection(isolation:_:)``. It reconnects by itself.
+/// Use one client for the whole process. It connects at its first use, and reconnects by itself. To close its connections in order, run
+/// it as a service, or use ``withConnection(isolation:_:)``.
 /// The initializers are in `GAIAFleetClient`. Code that is only given a client, such as a handler, needs only `GAIAFleetJobs`.
 public struct FleetClient: Sendable {
     package let transport: any JobTransport
     private let name: String
     private let middleware: [any JobMiddleware]
+    /// The fleet's setting `limits.payload_bytes`, as far as this client knows it.
+    private let payloadBytesMax: Int
     /// The W3C trace context of the current task.
     private let traceparent: @Sendable () -> String?
 
@@ -31,14 +34,14 @@ public struct FleetClient: Sendable {
     public static let jobsMax = EnqueueRequest.jobsMax
 
     package init(
-        transport: any JobTransport, name: String, middleware: [any JobMiddleware],
+        transport: any JobTransport, name: String, middleware: [any JobMiddleware], payloadBytesMax: Int,
         traceparent: @escaping @Sendable () -> String? = { JobContext.current?.traceparent }
     ) {
         (self.transport, self.name, self.middleware) = (transport, name, middleware)
-        self.traceparent = traceparent
+        (self.payloadBytesMax, self.traceparent) = (payloadBytesMax, traceparent)
     }
 
-    /// Keeps the client connected while `body` runs. You cannot use the client afterwards.
+    /// Keeps the client connected while `body` runs. Then it closes the connections, and a later use opens them again.
     public func withConnection<Value: Sendable>(
         isolation: isolated (any Actor)? = #isolation, _ body: (FleetClient) async throws -> Value
     ) async throws -> Value {
@@ -50,7 +53,7 @@ public struct FleetClient: Sendable {
     /// - Parameters:
     ///   - parameters: the job's input. Their type names the job type.
     ///   - key: the idempotency key. If you send the same job again, it runs once, and both handles get its result.
-    ///   - options: when and how the job runs.
+    ///   - options: when and how the job runs. Those of a repeat have no effect: see ``JobHandle/arrival``.
     /// - Throws: ``FleetClientError``, the error that ended the client, or the error of a middleware. After any error you can
     ///   safely send the job again with the same key.
     @discardableResult
@@ -85,7 +88,7 @@ public struct FleetClient: Sendable {
     }
 
     /// Enqueues a job in a transaction of your own PostgreSQL driver. The job exists only if you commit. Your tables must be in the
-    /// fleet's database, and the client need not run.
+    /// fleet's database. The client needs no connection for this.
     ///
     /// ```swift
     /// let handle = try await client.send(Greet(name: "Ada"), key: "greet-ada") { sql, job in
@@ -106,9 +109,29 @@ public struct FleetClient: Sendable {
         _ parameters: Parameters, key: String, options: JobOptions = JobOptions(),
         transaction: (_ sql: String, _ job: String) async throws -> Void
     ) async throws -> JobHandle<Parameters> {
+        try await send(
+            parameters, key: key, options: options,
+            query: { (sql: String, job: String) async throws -> String? in
+                try await transaction(sql, job)
+                return nil
+            })
+    }
+
+    /// Does the same, and tells a new job from a repeat: see ``JobHandle/arrival``. Write the label `query`, and no trailing closure.
+    ///
+    /// - Parameters:
+    ///   - parameters: the job's input.
+    ///   - key: the idempotency key.
+    ///   - options: when and how the job runs.
+    ///   - query: must execute `sql` as `transaction` does, and return the one value of its result, a `text`.
+    @discardableResult @_disfavoredOverload
+    public func send<Parameters: JobParameters>(
+        _ parameters: Parameters, key: String, options: JobOptions = JobOptions(),
+        query: (_ sql: String, _ job: String) async throws -> String?
+    ) async throws -> JobHandle<Parameters> {
         let job: Unsent = (parameters, key, options)
         let handles: [JobHandle<Parameters>] = try await submit([job], for: .transaction) { documents in
-            [try await transport.send(documents[0], in: transaction)]
+            [try await transport.send(documents[0], in: query)]
         }
         return handles[0]
     }
@@ -116,7 +139,7 @@ public struct FleetClient: Sendable {
     private typealias Unsent = (parameters: any JobParameters, key: String, options: JobOptions)
 
     private func submit<Parameters>(
-        _ jobs: [Unsent], for entrance: JobEntrance = .send, by send: ([JobDocument]) async throws -> [PendingResult]
+        _ jobs: [Unsent], for entrance: JobEntrance = .send, by send: ([JobDocument]) async throws -> [SentJob]
     ) async throws -> [JobHandle<Parameters>] {
         guard jobs.count <= Self.jobsMax else {
             throw FleetClientError.invalid("\(jobs.count) jobs are too many; send at most \(Self.jobsMax) at a time")
@@ -128,14 +151,31 @@ public struct FleetClient: Sendable {
         try await middleware[...].send(unsent, invalid: FleetClientError.invalid) { changed in
             var documents: [JobDocument] = []
             for job in changed {
-                let document = try job.checked(for: entrance)
+                let document = try job.checked(for: entrance, payloadBytesMax: payloadBytesMax)
                 // The job continues the trace of the current task, unless a middleware has set another.
                 documents.append(job.traceparent == nil ? document.with { $0.traceparent = traceparent() } : document)
             }
-            let replies = try await send(documents)
-            handles = zip(changed, replies).map { JobHandle($0.identity, reply: $1, transport: transport) }
+            try Self.refuseConflicts(among: documents)
+            let sent = try await send(documents)
+            handles = zip(changed, sent).map { JobHandle($0.identity, sent: $1, transport: transport) }
         }
         return handles
+    }
+
+    /// If two different jobs of one call have the same key, a worker would dead-letter one of them.
+    private static func refuseConflicts(among documents: [JobDocument]) throws {
+        guard documents.count > 1 else { return }
+        var lines = [JobIdentity: Int](minimumCapacity: documents.count)
+        for (line, document) in documents.enumerated() {
+            guard let earlier = lines.updateValue(line, forKey: document.job.identity) else { continue }
+            if documents[earlier].job.type == document.job.type,
+                RawJSON.areSame(documents[earlier].payload, document.payload)
+            {
+                continue
+            }
+            throw FleetClientError.invalid(
+                "two different jobs of this call have the key '\(document.job.key)'; give each its own")
+        }
     }
 
     /// Adds a schedule, or changes the one of this name. Each of its ticks creates a job with these parameters and options. You can
@@ -147,7 +187,10 @@ public struct FleetClient: Sendable {
     ) async throws {
         let unsent = try options.job(parameters, key: name, producer: self.name)
         try await middleware[...].send([unsent], invalid: FleetClientError.invalid) { changed in
-            for job in changed { try await transport.put(schedule: try job.checked(for: .schedule(cron))) }
+            for job in changed {
+                try await transport.put(
+                    schedule: try job.checked(for: .schedule(cron), payloadBytesMax: payloadBytesMax))
+            }
         }
     }
 
@@ -166,14 +209,26 @@ public struct FleetClient: Sendable {
 /// Waits for the result message of a job, and returns its body. Nil if the time is over.
 package typealias PendingResult = @Sendable (Duration) async throws -> [UInt8]?
 
+/// A job that the fleet has.
+package struct SentJob: Sendable {
+    package let arrival: JobArrival
+    package let result: PendingResult
+
+    package init(_ arrival: JobArrival, result: @escaping PendingResult) {
+        (self.arrival, self.result) = (arrival, result)
+    }
+}
+
 /// Where a client's jobs go: to the broker, or to a recorder in tests.
 package protocol JobTransport: Sendable {
-    /// Runs until its task is cancelled.
+    /// Stays connected until its task is cancelled. The other methods also work without it.
     func run() async throws
     /// - Returns: a result for each job, in the same order.
-    func send(_ documents: [JobDocument]) async throws -> [PendingResult]
-    func send(_ document: JobDocument, in transaction: (String, String) async throws -> Void) async throws
-        -> PendingResult
+    func send(_ documents: [JobDocument]) async throws -> [SentJob]
+    /// - Parameter query: executes a statement with one parameter, and returns its value if it can.
+    func send(_ document: JobDocument, in query: (String, String) async throws -> String?) async throws -> SentJob
+    /// Moves a waiting job to the time, or if that is nil, to the end of the delay.
+    func reschedule(_ job: JobIdentity, to time: String?, after delay: Duration?) async throws
     func put(schedule: JobDocument) async throws
     func send(_ signal: SignalMessage) async throws
     /// The result of a job that this client may not have sent.
@@ -200,7 +255,8 @@ extension RawJSON {
 
 extension JobTransport {
     /// - Parameter members: the body. Those that are nil are left out.
-    func request(_ method: String, _ path: String, _ members: [String: (any Encodable)?] = [:]) async throws -> RawJSON
+    package func request(_ method: String, _ path: String, _ members: [String: (any Encodable)?] = [:]) async throws
+        -> RawJSON
     {
         var texts: [String] = []
         for case (let name, let value?) in members {
@@ -244,8 +300,8 @@ extension JobOptions {
 
 extension Job {
     /// The same as `document(for:)`, with the error of a client.
-    package func checked(for entrance: JobEntrance) throws -> JobDocument {
-        do { return try document(for: entrance) } catch {
+    package func checked(for entrance: JobEntrance, payloadBytesMax: Int? = nil) throws -> JobDocument {
+        do { return try document(for: entrance, payloadBytesMax: payloadBytesMax) } catch {
             throw FleetClientError.invalid("the job '\(key)' is not valid: \(error)")
         }
     }

@@ -1,4 +1,5 @@
 import FleetJobs
+import FoundationEssentials
 import Synchronization
 
 /// One job. Its methods throw ``FleetClientError``, or `CancellationError`.
@@ -9,13 +10,16 @@ import Synchronization
 public final class JobHandle<Parameters>: Sendable {
     /// Subsystem and key, as `gaia job show` takes them.
     public let identity: JobIdentity
+    /// Whether `send` has created the job, or has repeated an earlier one.
+    public let arrival: JobArrival
     /// Nil if the result must be read from the ledger.
     private let reply: Mutex<PendingResult?>
     private let transport: any JobTransport
 
-    init(_ identity: JobIdentity, reply: PendingResult? = nil, transport: any JobTransport) {
+    init(_ identity: JobIdentity, sent: SentJob? = nil, transport: any JobTransport) {
         self.identity = identity
-        self.reply = Mutex(reply)
+        arrival = sent?.arrival ?? .unknown
+        reply = Mutex(sent?.result)
         self.transport = transport
     }
 
@@ -64,6 +68,30 @@ public final class JobHandle<Parameters>: Sendable {
         _ = try await transport.request("DELETE", identity.path + (reason.map { "?reason=\($0.percentEncoded)" } ?? ""))
     }
 
+    /// Moves a delayed job to another time. A job that waits for other jobs still waits for them.
+    ///
+    /// It needs the grants `cancel:` and `enqueue:`. To move the next attempt of a job that has started, you need `operate` too.
+    ///
+    /// - Parameter time: at most ten years from now. A time in the past means now.
+    /// - Throws: `refused` if the job is due, runs, waits in a step or has ended, or if it would miss its expiry or its deadline.
+    public func reschedule(to time: Date) async throws {
+        guard let text = RFC3339.text(time), time.timeIntervalSinceNow <= JobDocument.delayMax / Duration.seconds(1)
+        else {
+            throw FleetClientError.invalid("the new time of \(identity) must be at most ten years from now")
+        }
+        try await transport.reschedule(identity, to: text, after: nil)
+    }
+
+    /// Does the same as ``reschedule(to:)``.
+    ///
+    /// - Parameter delay: how long from now the job waits, from zero to ten years.
+    public func reschedule(after delay: Duration) async throws {
+        guard delay >= .zero, delay <= JobDocument.delayMax else {
+            throw FleetClientError.invalid("the new delay of \(identity) must be from zero to ten years")
+        }
+        try await transport.reschedule(identity, to: nil, after: delay)
+    }
+
     /// Runs a discarded, cancelled or indeterminate job again. It keeps its succeeded steps. It needs the grant `operate`.
     ///
     /// - Parameters:
@@ -102,6 +130,24 @@ public final class JobHandle<Parameters>: Sendable {
         guard let body = try await result(limit) else { throw FleetClientError.timedOut(identity) }
         return try ResultMessage(body, of: identity).output
     }
+}
+
+/// Whether `send` has created a job. A repeat changes nothing, so its options have no effect. For example, the job keeps its first delay,
+/// and a cancelled job stays cancelled.
+///
+/// ```swift
+/// let job = try await client.send(Greet(name: "Ada"), key: "greet-ada", options: JobOptions(delay: .hours(2)))
+/// if job.arrival == .repeated(.scheduled) { try await job.reschedule(after: .hours(2)) }
+/// ```
+public enum JobArrival: Sendable, Equatable {
+    /// The ledger did not have the job, and has stored it with these options.
+    case new
+    /// The ledger had the job already, in this state. A transaction does not tell the state, so it is nil there. If a connection breaks
+    /// during `send`, the job can be a repeat of that same call.
+    case repeated(JobState?)
+    /// The sender has not asked the ledger. A job without a delay, expiry, priority, group or `after` goes directly to its queue, so
+    /// that it needs no database. It runs once in either case. A handle that was found by its key has this value too.
+    case unknown
 }
 
 /// What the ledger knows of a job.
@@ -149,11 +195,11 @@ extension Array {
 
 /// Why a job was not sent, or has no output. The description says what to do.
 public enum FleetClientError: Error, Sendable, Equatable, CustomStringConvertible {
-    /// A job's parameters, key or options are not valid. Nothing was sent.
+    /// A job's parameters, key or options are not valid, or its payload is too large. Nothing was sent.
     case invalid(String)
     /// The fleet has not confirmed these jobs, for these reasons. It has the other jobs of the call.
     case notSent([JobIdentity: String])
-    /// The broker, the dispatcher or `gaia web` did not answer, or the client has stopped.
+    /// The broker, the dispatcher or `gaia web` did not answer, or the client has stopped meanwhile.
     case unavailable(String)
     /// The fleet cannot run the job, so do not send it again unchanged. `reason` is a word such as `conflict` or `unknown-type`. If a
     /// wait throws this, the message is in `gaia.dead`. If `send` throws it, the fleet can have other jobs of the call.

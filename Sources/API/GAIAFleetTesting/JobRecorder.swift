@@ -1,4 +1,5 @@
 import FleetJobs
+import FoundationEssentials
 import GAIAFleetJobs
 import Synchronization
 
@@ -11,10 +12,11 @@ import Synchronization
 /// ```
 ///
 /// Keys work as in the fleet. A repeat is not recorded again, and gets the result of the first job. A different job with the same key
-/// is not recorded either, and its result is the rejection `conflict`.
+/// is not recorded either. As in the fleet, `send` throws the rejection `conflict` if the job needs the ledger, and otherwise its handle does.
 ///
 /// Priorities and groups are checked and recorded. They have no effect here: no job waits for another of its group, or replaces one.
-/// A job that is sent in a transaction is recorded, and no SQL is executed. There is no ledger, so `status`, `cancel` and `retry` throw.
+/// A job that is sent in a transaction is recorded, and no SQL is executed: see ``withTransaction(isolation:_:)``. `reschedule` changes
+/// the delay of a recorded job. There is no ledger, so `status`, `cancel` and `retry` throw.
 public struct JobRecorder: Sendable {
     /// It checks jobs and calls middleware like any other client. You do not have to run it.
     public let client: FleetClient
@@ -28,7 +30,25 @@ public struct JobRecorder: Sendable {
     ///   - middleware: the same as for your real client.
     public init(runner: JobRunner = JobRunner([]), middleware: [any JobMiddleware] = []) {
         transport = RecordingTransport(runner)
-        client = FleetClient(transport: transport, name: "test", middleware: middleware)
+        client = FleetClient(
+            transport: transport, name: "test", middleware: middleware, payloadBytesMax: runner.payloadBytesMax)
+    }
+
+    /// Stands for a transaction of your database. If `body` throws, the jobs that it has sent with `transaction` or `query` are dropped,
+    /// as by a rollback. Its other jobs stay. A nested call is like a savepoint.
+    public func withTransaction<Value: Sendable>(
+        isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> Value
+    )
+        async throws -> Value
+    {
+        let transaction = RecordedTransaction(transport: ObjectIdentifier(transport))
+        do {
+            return try await RecordedTransaction.$current.withValue(
+                RecordedTransaction.current + [transaction], operation: body)
+        } catch {
+            transport.drop(transaction.jobs.withLock { $0 })
+            throw error
+        }
     }
 
     /// The jobs that the fleet would run, in the order in which they were sent, with their keys, options and delays.
@@ -50,6 +70,17 @@ public struct JobRecorder: Sendable {
     }
 }
 
+/// The jobs that a rollback would drop.
+private final class RecordedTransaction: Sendable {
+    /// Those that the current task is in.
+    @TaskLocal static var current: [RecordedTransaction] = []
+
+    let transport: ObjectIdentifier
+    let jobs = Mutex<Set<JobIdentity>>([])
+
+    init(transport: ObjectIdentifier) { self.transport = transport }
+}
+
 private final class RecordingTransport: JobTransport {
     private struct State {
         var jobs: [JobDocument] = []
@@ -58,6 +89,12 @@ private final class RecordingTransport: JobTransport {
         var byIdentity: [JobIdentity: JobDocument] = [:]
         /// All handles of a job share one run.
         var runs: [JobIdentity: Task<JobResult, any Error>] = [:]
+        /// The states of the jobs that have ended.
+        var ends: [JobIdentity: JobState] = [:]
+
+        func state(of document: JobDocument) -> JobState {
+            ends[document.job.identity] ?? (document.isImmediate ? .queued : .scheduled)
+        }
     }
 
     private let runner: JobRunner
@@ -91,22 +128,75 @@ private final class RecordingTransport: JobTransport {
         continuation.finish()
     }
 
-    func send(_ documents: [JobDocument]) -> [PendingResult] {
-        documents.map { document -> PendingResult in
-            let first = record(document)
-            guard first.job.type == document.job.type, RawJSON.areSame(first.payload, document.payload) else {
-                return { _ in
-                    throw FleetClientError.rejected(
-                        first.job.identity, reason: "conflict",
-                        message: "the key already belongs to a job with another type or payload; use a new key")
-                }
+    func send(_ documents: [JobDocument]) throws -> [SentJob] {
+        let upstream = Set(documents.flatMap(\.after).compactMap { JobIdentity($0.job) })
+        return try documents.map { try send($0, isDirect: $0.isDirect && !upstream.contains($0.job.identity)) }
+    }
+
+    func send(_ document: JobDocument, in _: (String, String) async throws -> String?) throws -> SentJob {
+        let sent = try send(document, isDirect: false)
+        guard sent.arrival == .new else { return SentJob(.repeated(nil), result: sent.result) }
+        let job = document.job.identity
+        for transaction in RecordedTransaction.current where transaction.transport == ObjectIdentifier(self) {
+            transaction.jobs.withLock { _ = $0.insert(job) }
+        }
+        return sent
+    }
+
+    /// - Parameter isDirect: whether a client would publish the job without asking the ledger.
+    private func send(_ document: JobDocument, isDirect: Bool) throws -> SentJob {
+        let job = document.job.identity
+        let (first, arrival) = try state.withLock { state -> (JobDocument, JobArrival) in
+            if let first = state.byIdentity[job] { return (first, .repeated(state.state(of: first))) }
+            if document.expiresInDelay {
+                throw FleetClientError.rejected(job, reason: "invalid", message: JobExpiry.delayRefusal)
             }
-            return { _ in try await self.result(of: first)?.document }
+            state.byIdentity[job] = document
+            state.jobs.append(document)
+            return (document, .new)
+        }
+        if first.job.type == document.job.type, RawJSON.areSame(first.payload, document.payload) {
+            return SentJob(isDirect ? .unknown : arrival, result: result(of: job))
+        }
+        let conflict = FleetClientError.rejected(
+            job, reason: "conflict",
+            message: "the key already belongs to a job with another type or payload; use a new key")
+        guard isDirect else { throw conflict }
+        return SentJob(.unknown) { _ in throw conflict }
+    }
+
+    func drop(_ jobs: Set<JobIdentity>) {
+        state.withLock { state in
+            state.jobs.removeAll { jobs.contains($0.job.identity) }
+            for job in jobs {
+                state.byIdentity[job] = nil
+                state.runs[job] = nil
+                state.ends[job] = nil
+            }
         }
     }
 
-    func send(_ document: JobDocument, in _: (String, String) async throws -> Void) -> PendingResult {
-        send([document])[0]
+    func reschedule(_ job: JobIdentity, to time: String?, after delay: Duration?) throws {
+        let wait = delay ?? .seconds(max(0, time.flatMap { RFC3339.date($0) }?.timeIntervalSinceNow ?? 0))
+        try state.withLock { state in
+            guard let line = state.jobs.firstIndex(where: { $0.job.identity == job }) else {
+                throw FleetClientError.refused(code: "not_found", message: "\(job) was not sent")
+            }
+            let old = state.jobs[line]
+            guard state.runs[job] == nil, state.state(of: old) == .scheduled else {
+                throw FleetClientError.refused(
+                    code: "wrong_state", message: "\(job) cannot be moved: it has no delay, or it has run")
+            }
+            var changed = old.job
+            changed.delay = wait
+            let moved = JobDocument(job: changed, payload: old.payload, delay: wait, after: old.after)
+            guard !moved.expiresInDelay else {
+                throw FleetClientError.refused(
+                    code: "wrong_state", message: "\(job) cannot be moved: \(JobExpiry.delayRefusal)")
+            }
+            state.jobs[line] = moved
+            state.byIdentity[job] = moved
+        }
     }
 
     func result(of job: JobIdentity) -> PendingResult {
@@ -121,16 +211,6 @@ private final class RecordingTransport: JobTransport {
     }
 
     func record(of job: JobIdentity) throws -> RawJSON? { try request("GET", job.path, body: nil) }
-
-    /// - Returns: the first job with this key.
-    private func record(_ document: JobDocument) -> JobDocument {
-        state.withLock { state in
-            if let first = state.byIdentity[document.job.identity] { return first }
-            state.byIdentity[document.job.identity] = document
-            state.jobs.append(document)
-            return document
-        }
-    }
 
     /// What has become of a job.
     private struct Fate {
@@ -180,7 +260,8 @@ private final class RecordingTransport: JobTransport {
         if isNeeded, !needed.contains(where: \.isNotNeeded) {
             let direct = links.map(\.fate.seen)
             let workflows = RecordedWorkflows(
-                upstream: direct, earlier: own.earlier.values.filter { !direct.contains($0) })
+                upstream: direct, earlier: own.earlier.values.filter { !direct.contains($0) },
+                payloadBytesMax: runner.payloadBytesMax)
             result = try await state.withLock { state -> Task<JobResult, any Error> in
                 if let run = state.runs[job.identity] { return run }
                 let script = state.signals.filter { $0.job == job.identity }.map {
@@ -200,6 +281,7 @@ private final class RecordingTransport: JobTransport {
         }
         let error = result.error.map(RawJSON.init(unchecked:))
         own.result = result
+        state.withLock { $0.ends[job.identity] = result.state }
         own.seen = UpstreamResult(
             job: job.identity, state: result.state, output: result.output.map(RawJSON.init(unchecked:)),
             code: error?["code"]?.string, message: error?["message"]?.string)

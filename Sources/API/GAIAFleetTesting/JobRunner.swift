@@ -22,6 +22,7 @@ public struct JobRunner: Sendable {
     let timeout: Duration?
     let locks: any JobLocks
     let limits: any JobLimits
+    let payloadBytesMax: Int
 
     /// How often a job can wait for a limit, and how long each time.
     private static let limitWaitsMax = 100
@@ -34,10 +35,12 @@ public struct JobRunner: Sendable {
     ///   - timeout: replaces the timeout of all types. Handlers run in real time, so use it to test a timeout without waiting.
     ///   - locks: the locks that handlers take.
     ///   - limits: the limits that handlers use. The default limits nothing.
+    ///   - payloadBytesMax: your fleet's `limits.payload_bytes`. It also applies to children, and to a ``JobRecorder`` with this runner.
     public init(
         _ definitions: [JobDefinition], timeout: Duration? = nil, locks: any JobLocks = InMemoryLocks(),
-        limits: any JobLimits = InMemoryLimits()
+        limits: any JobLimits = InMemoryLimits(), payloadBytesMax: Int = 1 << 20
     ) {
+        self.payloadBytesMax = payloadBytesMax
         (self.definitions, self.timeout, self.locks, self.limits) = (definitions, timeout, locks, limits)
     }
 
@@ -57,11 +60,13 @@ public struct JobRunner: Sendable {
         _ parameters: Parameters, key: String = "test", options: JobOptions = JobOptions(),
         upstream: [UpstreamResult] = [], crashes: Crashes = .never, script: [ScriptEntry] = []
     ) async throws -> JobRun<Parameters> {
-        let job = try options.job(parameters, key: key, producer: nil).checked(for: .send).job
+        let job = try options.job(parameters, key: key, producer: nil).checked(
+            for: .send, payloadBytesMax: payloadBytesMax
+        ).job
         if let obstacle = job.obstacle(upstream: upstream) {
             throw FleetClientError.invalid("the job '\(key)' would not start: \(obstacle)")
         }
-        let workflows = RecordedWorkflows(upstream: upstream)
+        let workflows = RecordedWorkflows(upstream: upstream, payloadBytesMax: payloadBytesMax)
         let course = try await run(job, workflows, crashes: crashes, script: script)
         return JobRun(
             state: course.result.state, attempts: course.attempts, progress: course.progress, logs: course.logs,
@@ -217,7 +222,8 @@ public struct JobRunner: Sendable {
             var end: (after: Duration, answer: StepAnswer?) = (.zero, call.answer)
             if call.answer == nil {
                 let child = try await run(
-                    call.child, RecordedWorkflows(upstream: []), callers: ledger.callers + [ledger.job])
+                    call.child, RecordedWorkflows(upstream: [], payloadBytesMax: payloadBytesMax),
+                    callers: ledger.callers + [ledger.job])
                 end.after = child.steps.now
                 switch child.attempts.last {
                 case .succeed(let output): end.answer = .succeeded(output: output)
@@ -232,10 +238,6 @@ public struct JobRunner: Sendable {
     func prepare(_ job: Job) throws -> (JobDefinition, JobDefinition.Prepared) {
         func rejected(_ reason: String, _ message: String) -> FleetClientError {
             .rejected(job.identity, reason: reason, message: message)
-        }
-        let bytesMax = DefaultLimits.payloadBytes
-        guard job.payload.count <= bytesMax else {
-            throw rejected("too-large", "the payload has \(job.payload.count) bytes; at most \(bytesMax) are allowed")
         }
         guard let definition = definitions.first(where: { $0.type == job.type }) else {
             throw rejected("unknown-type", "there is no handler for '\(job.type)'; pass its definition to a JobRunner")

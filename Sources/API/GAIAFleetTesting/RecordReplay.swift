@@ -29,7 +29,8 @@ extension JobRunner {
             let steps = AttemptSteps(ledger, hasSteps: true, undoReason: undoReason, isDryRun: true)
             let context = JobContext(
                 type: job.type, key: job.key, attempt: 1, token: 1, subject: nil, traceparent: nil, locks: locks,
-                limits: limits, workflows: RecordedWorkflows(upstream: upstream), steps: steps)
+                limits: limits, workflows: RecordedWorkflows(upstream: upstream, payloadBytesMax: payloadBytesMax),
+                steps: steps)
             let outcome = try await call(
                 prepared, context, steps, timeout: timeout ?? definition.timeout, remaining: nil)
             if case .failed(let failure) = outcome, !Self.isHandlersDecision(failure) {

@@ -41,12 +41,14 @@ extension UpstreamResult {
 
 /// Takes the place of the ledger for the attempts of one job.
 final class RecordedWorkflows: JobWorkflows {
+    let payloadBytesMax: Int?
     private let results: [UpstreamResult]
     private let failures: [UpstreamResult]
     private let recorded = Mutex<(jobs: [EnqueuedJob], documents: [JobIdentity: JobDocument])>(([], [:]))
 
     /// - Parameter earlier: the jobs further up.
-    init(upstream: [UpstreamResult], earlier: [UpstreamResult] = []) {
+    init(upstream: [UpstreamResult], earlier: [UpstreamResult] = [], payloadBytesMax: Int) {
+        self.payloadBytesMax = payloadBytesMax
         results = upstream.sorted { $0.job < $1.job }
         let failed = (upstream + earlier).filter { $0.error != nil && $0.error?.code != "not-needed" }.sorted {
             $0.job < $1.job

@@ -25,14 +25,6 @@ extension EnqueueResult {
     }
 }
 
-extension JobDocument {
-    /// Why the payload is too large; nil if it is not.
-    package func flaw(inSizeOver bytesMax: Int) -> String? {
-        guard job.payload.count > bytesMax else { return nil }
-        return "the payload has \(job.payload.count) bytes, but at most \(bytesMax) are allowed (limits.payload_bytes)"
-    }
-}
-
 /// What an ``Enqueuer`` reads from the ledger.
 package protocol LedgerReader: Sendable {
     /// The types that the fleet knows. The reader may leave out those that are not wanted.

@@ -199,7 +199,7 @@ struct ClientTests {
         }
     }
 
-    @Test("A wait ends with its time, its task or its client, and the job continues")
+    @Test("A wait ends with its time or its task, and the job continues")
     func waits() async throws {
         let gate = Gate()
         let definition = Work.definition(recorder) { work, _ in
@@ -217,11 +217,10 @@ struct ClientTests {
                 await #expect(throws: CancellationError.self) { try await waiting.value }
                 return handle
             }
-            let stopped = try await thrown { try await handle.output(within: testTimeout) }
-            #expect(stopped?.description.contains("has stopped") == true)
-            #expect(try await thrown { try await sender.send(work(""), key: "later") } == stopped)
+            // The client has stopped. The wait connects it again, and asks for the result.
             gate.open()
             #expect(try await fleet.mailbox.result(of: "k").outcome == "succeeded")
+            #expect(try await handle.value(within: testTimeout).text == "slow")
         }
     }
 

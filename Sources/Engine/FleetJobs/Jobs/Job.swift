@@ -40,6 +40,16 @@ public struct Job: Sendable, Equatable {
     /// The name of the program that publishes the job.
     public var producer: String?
 
+    /// The Swift type that the payload was made from. With it, the sender can check the payload as a worker will.
+    var origin = Origin()
+
+    /// It does not count when jobs are compared.
+    struct Origin: Sendable, Equatable {
+        var parameters: (any JobParameters.Type)?
+
+        static func == (_: Origin, _: Origin) -> Bool { true }
+    }
+
     /// A flag that does not count when jobs are compared.
     struct Mark: Sendable, Equatable {
         var isSet = false
@@ -87,6 +97,7 @@ public struct Job: Sendable, Equatable {
         self.init(
             type: Parameters.type, key: key, payload: Array(try PayloadCoding.encode(parameters).utf8),
             replyTo: replyTo, correlationID: correlationID, subject: subject)
+        origin.parameters = Parameters.self
     }
 
     /// Subsystem and key. They identify the job in the whole fleet.

@@ -96,7 +96,9 @@ extension Job {
 
     /// Checks the key and the options as a dispatcher does. Every job of Swift code passes here after its middleware. So the caller gets
     /// the error, even if it never waits for the result.
-    package func document(for entrance: JobEntrance) throws -> JobDocument {
+    ///
+    /// - Parameter payloadBytesMax: nil if the ledger checks the size.
+    package func document(for entrance: JobEntrance, payloadBytesMax: Int? = nil) throws -> JobDocument {
         if let flaw = entrance.flaw(in: self) ?? flawInOrder { throw InvalidJobDocument(flaw) }
         var cron: CronRequest?
         if case .schedule(let times) = entrance { cron = times }
@@ -104,6 +106,9 @@ extension Job {
             job: self, payload: try RawJSON(payload).text, delay: delay, cron: cron, after: after)
         _ = try JobDocument(Array(document.line.utf8))
         if let flaw = after.flaw(for: [self]) { throw InvalidJobDocument(flaw) }
+        if let flaw = document.flawInContent(for: entrance, payloadBytesMax: payloadBytesMax) {
+            throw InvalidJobDocument(flaw)
+        }
         return document
     }
 }

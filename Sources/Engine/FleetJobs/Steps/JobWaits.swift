@@ -154,7 +154,7 @@ extension JobContext {
             var answer = StepAnswer.waiting
             try await middleware[...].send([child], invalid: invalid) { jobs in
                 let document: String
-                do { document = try Self.document(of: jobs[0], defaultKey) } catch { throw invalid("\(error)") }
+                do { document = try self.document(of: jobs[0], defaultKey) } catch { throw invalid("\(error)") }
                 answer = try await write(.call(document: document))
             }
             return answer
@@ -164,11 +164,11 @@ extension JobContext {
     }
 
     /// Leaves the default key out. The ledger makes it, because it shortens long keys and gives a repeated call a new child.
-    private static func document(of child: Job, _ defaultKey: String) throws -> String {
+    private func document(of child: Job, _ defaultKey: String) throws -> String {
         let hasKey = ExactText(child.key) != ExactText(defaultKey)
         var child = child
         if !hasKey { child.key = "child" }
-        let document = try child.document(for: .call)
+        let document = try child.document(for: .call, payloadBytesMax: workflows?.payloadBytesMax)
         return document.line(hasKey: hasKey, hasPriority: child.priorityMark.isSet)
     }
 }

@@ -186,6 +186,12 @@ package protocol JobWorkflows: Sendable {
     func upstreams(of job: JobIdentity, from first: JobIdentity?, atMost count: Int) async throws -> [UpstreamResult]
     /// See ``JobContext/upstreamFailures()``.
     func failures(before job: JobIdentity, atMost count: Int) async throws -> [UpstreamResult]
+    /// The largest payload of a child. Nil for the ledger, which refuses a larger one itself.
+    var payloadBytesMax: Int? { get }
+}
+
+extension JobWorkflows {
+    package var payloadBytesMax: Int? { nil }
 }
 
 extension JobContext {
@@ -243,7 +249,9 @@ extension JobContext {
             do {
                 if let next { identity = try Upstream.identity(next) }
                 for job in jobs {
-                    do { documents.append(try job.document(for: .enqueue)) } catch {
+                    do {
+                        documents.append(try job.document(for: .enqueue, payloadBytesMax: workflows?.payloadBytesMax))
+                    } catch {
                         throw InvalidJobDocument("\(job.identity): \(error)")
                     }
                 }

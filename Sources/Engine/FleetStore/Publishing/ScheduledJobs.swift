@@ -33,13 +33,6 @@ package struct UnreadableDelivery: Sendable {
     package let reason: String
 }
 
-extension JobDocument {
-    fileprivate var expiresInDelay: Bool {
-        guard let time = job.expiry?.time, let delay, delay > .zero else { return false }
-        return time <= WallClock.milliseconds + delay.milliseconds
-    }
-}
-
 /// What became of a job that was to be added to the ledger.
 package enum ScheduleAnswer: Sendable, Equatable {
     case scheduled
