@@ -449,7 +449,7 @@ let package = Package(
                 "AMQPClient", "PostgresClient", "FleetStack", "LabTestKit", "FleetTestKit", "FleetWorker",
                 "TestSupport",
             ]),
-        operations.tests("FleetStatusTests", ["FleetStatus", "FleetStore"]),
+        operations.tests("FleetStatusTests", ["FleetStatus", "FleetStore", "TestSupport"]),
 
         // MARK: Web: the listener, and the hosts of routes and pages.
 

@@ -168,9 +168,9 @@ class Comparison:
 
     def check_key(self, key: str, job: Job, step: str) -> None:
         """An idempotency key stays the same until the model gives it a new revision. Then it is one that nothing has had."""
-        # A job whose key is used again has the first idempotency keys of the old one.
+        # If a key is used again, the job itself has the first idempotency key of the old one. Its steps have new ones.
         revision = job.revisions.get(step, 0)
-        name = (job if revision else job.key, step, revision)
+        name = (job if revision or step else job.key, step, revision)
         if name not in self.idempotency_keys:
             self.expect(f"is the idempotency key {key} new", key not in self.idempotency_keys.values(), True)
         self.expect("the idempotency key", key, self.idempotency_keys.setdefault(name, key))

@@ -42,6 +42,8 @@ class Model:
         self.cancelled_runs: dict[str, bool] = {}
         """For each, whether its clean-up is cancelled too."""
         self.cancelled_early: set[str] = set()
+        self.used_keys: set[str] = set()
+        """The keys of deleted jobs that had steps."""
         self.cancelled_in_bulk: set[str] = set()
         """The keys that only the last bulk action has cancelled."""
         self.letters: dict[str, Letter] = {}
@@ -139,6 +141,8 @@ class Model:
         """Retention deletes a job. Its children stay, and the next job with its key inherits nothing."""
         for dependent in self._dependents(job):
             dependent.needs = [need for need in dependent.needs if need.key != job.key]
+        if job.steps_begun:
+            self.used_keys.add(job.key)
         del self.jobs[job.key]
 
     # Handlers. Each method returns what the handler gets: `ok`, or the code of an error. `wait`, `retry`, `snooze`, `unsafe`
@@ -260,7 +264,7 @@ class Model:
 
     def child_revision(self, job: Job, name: str, key: str) -> int:
         """Tells the children of one call apart. That of an earlier job with the same key is none of them."""
-        if key in self.jobs and self.jobs[key].parent is not job:
+        if job.key in self.used_keys or (key in self.jobs and self.jobs[key].parent is not job):
             job.revisions.setdefault(name, 1)
         return job.revisions.get(name, 0)
 

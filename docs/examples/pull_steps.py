@@ -41,7 +41,7 @@ class Steps:
             step = self.send("start", name, repeatable=repeatable, undo=undo and "on-cancel")
         if not step or step["state"] in ("started", "running"):
             try:
-                output = body(self.job["step_keys"].get(name, f"{self.job['id']}/{name}"))
+                output = body(self.job["step_keys"].get(name, f"{self.job['id']}/{name}{self.job['step_key_suffix']}"))
             except Failure as failure:
                 step = self.send("fail", name, kind="permanent", code=failure.code, message=str(failure), had_no_effect=True)
             except Exception as error:

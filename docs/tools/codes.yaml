@@ -41,6 +41,7 @@ jobs:
   too-old: [permanent, "The handler still postpones the job at its maximum age (a week, or that of the type)."]
   undo.failed: [unsafe, "An undo has failed for good. Retry the job, or undo the step by hand and resolve `undo:NAME`."]
   undo.missed: [unsafe, "The replay did not find the undo of a recorded step, because a result does not decode or a deploy has changed the handler. Resolve the step with a valid result, deploy code that has the undo and retry the job, or undo the step by hand."]
+  undo.lost: [unsafe, "A failover or a restore may have lost the record of a step with an undo. Undo it by hand, and retry the job."]
   undo.unknown: [unsafe, "A step or a call with an undo has no result, and may have taken effect. Resolve it as succeeded with its result, or as skipped."]
   worker-lost: [transient, "The worker was lost while it ran the job. The kind is `unsafe` if the job must not be repeated."]
   workflow.invalid: [permanent, "A handler enqueued an invalid job, used another job's key, made a cycle, or read an output of another form."]

@@ -161,6 +161,8 @@ package final class Dispatcher: Service {
             Duty("repeat", context.repeatResults),
             Duty("cancel", context.cancelJobs),
             Duty("history", context.foldHistory),
+            Duty("count", CountDuty(context).round),
+            Duty("letters", LetterDuty(context).round),
             Duty("measure", context.measure),
         ]
         var database = configuration.database

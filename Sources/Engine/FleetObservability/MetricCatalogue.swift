@@ -3,7 +3,8 @@
 package enum MetricCatalogue {
     package static let help: [String: String] = [
         // Jobs in a worker.
-        "gaia_jobs_total": "Attempts that ended, by type and outcome.",
+        "gaia_jobs_total":
+            "Attempts that ended, by type and outcome. The leader adds the jobs that are stopped in a wait.",
         "gaia_job_stage_seconds":
             "Time of a job per stage: queued (in the broker), claim (until claimed), run, settle (until acknowledged).",
         "gaia_worker_batch_jobs":

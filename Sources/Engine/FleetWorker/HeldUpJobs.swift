@@ -8,16 +8,21 @@ struct HeldUpJobs: Sendable {
         var error: String?
         let first: ContinuousClock.Instant
         var last: ContinuousClock.Instant
+
+        /// Whether the job may still be held up. The longer it has been, the longer the pause between its tries.
+        func isCurrent(at now: ContinuousClock.Instant) -> Bool {
+            now - last < HeldUpJobs.patience + LockedPauses.pause(afterHeldUpFor: last - first) - LockedPauses.shortest
+        }
     }
 
     private var entries: [String: Entry] = [:]
 
-    /// A job is reported when it has been held up for this long. It is forgotten when it has not been turned away for as long.
+    /// A job is reported when it has been held up for this long. It is forgotten when it has not been turned away for about as long.
     private static let patience: Duration = .seconds(10)
 
     /// - Parameter error: the database's message; nil if another transaction has locked the job.
     mutating func note(_ job: JobIdentity, error: String?, at now: ContinuousClock.Instant) {
-        guard var entry = entries[job.subsystem], now - entry.last < Self.patience else {
+        guard var entry = entries[job.subsystem], entry.isCurrent(at: now) else {
             entries[job.subsystem] = Entry(key: job.key, error: error, first: now, last: now)
             return
         }
@@ -29,7 +34,7 @@ struct HeldUpJobs: Sendable {
 
     func notice(of subsystem: String, at now: ContinuousClock.Instant) -> SubsystemNotice? {
         guard let entry = entries[subsystem], entry.last - entry.first >= Self.patience,
-            now - entry.last < Self.patience
+            entry.isCurrent(at: now)
         else { return nil }
         guard let error = entry.error else { return SubsystemNotice.lockedJob(key: entry.key) }
         return SubsystemNotice.refusedJob(key: entry.key, error: String(error.prefix(200)))

@@ -202,6 +202,8 @@ extension Worker {
         ) {
             [weak self] in
             canRunAgain && self?.state.withLock { $0.core?.isDraining } == true
+        } onLostTask: { [logger, identity = run.identity] reason in
+            logger.error("lost task: \(identity): \(reason)")
         }
         run.handler.steps.withLock { $0 = steps }
         return steps

@@ -42,11 +42,12 @@ extension Worker {
         heldUpJobs.withLock { $0.note(job, error: refusal, at: .now) }
     }
 
-    /// An application can keep a job's row locked for hours. That job is tried again every second, together with other jobs, and
+    /// An application can keep a job's row locked for hours. That job is tried again and again, together with other jobs, and
     /// they must not wait for it each time.
     private var batchStore: FleetStore {
         var store = store
-        store.isImpatient = databaseErrors.withLock(\.lockedAt).map { .now - $0 < WorkerCore.lockedPause * 5 } ?? false
+        store.isImpatient =
+            databaseErrors.withLock(\.lockedAt).map { .now - $0 < LockedPauses.longest + .seconds(5) } ?? false
         return store
     }
 

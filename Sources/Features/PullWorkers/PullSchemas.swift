@@ -229,7 +229,9 @@ extension JSONSchema {
                 "Pass it to other services. It is `id`, until a retry repeats the job, or corrects it after a refusal."),
             "step_keys": .map(
                 of: .string(),
-                "The idempotency keys of the steps that have got a new one. Any other step has `id/NAME`."),
+                "The idempotency keys of the steps that have got a new one. Any other step has `id/NAME`, followed by `step_key_suffix`."
+            ),
+            "step_key_suffix": .string("Empty, unless an earlier job with steps had this job's key."),
             "payload": .payload, "attempt": .integer(in: 1...Int.max), "max_attempts": .integer(),
             "claim_limit_ms": .integer("The claim ends after this time without progress."),
             "steps": .map(of: .stepResult, "All steps that earlier attempts have written, by name."),

@@ -2,7 +2,6 @@ import AMQPClient
 import FleetBroker
 import FleetModel
 import FleetStore
-import PostgresClient
 
 /// The first dead-lettered and unroutable messages. They stay unacknowledged until the broker's session ends. Then those that were
 /// not settled return to their queue.
@@ -90,46 +89,5 @@ extension DeadLetters {
         let reasons = outcomes.compactMap(\.problem)
         let tooLarge = "it is too large to read; publish it again from its source, then drop this one"
         return reasons + Array(repeating: tooLarge, count: messages.count - whole.count)
-    }
-
-    /// Another reader has kept its turn for too long.
-    package struct Busy: Error, CustomStringConvertible {
-        package let description = "somebody else is reading the dead-lettered messages; try again in a moment"
-    }
-
-    private static let lock = "gaia.dead-letters"
-    private static let lease: Duration = .seconds(30)
-
-    /// Runs `body` while no other request reads the messages. The broker hides those that one reader holds from all others, so an
-    /// erasure would miss them. `body` must close its session, and call `renew` if it can take longer than the lease.
-    ///
-    /// Requests get their turns in the order of arrival, so a client that reads in a loop cannot keep others out.
-    package static func takeTurn<Value>(
-        _ store: FleetStore, patience: Duration = .seconds(5),
-        _ body: (_ renew: () async throws -> Void) async throws -> Value
-    ) async throws -> Value {
-        // A cancelled request must still learn its token and give the lock back, or others would wait for the lease.
-        let joining = Task {
-            try await store.queueForLock(lock, holder: "a reader of dead letters", lease: lease, wait: patience)
-        }
-        let token = try await joining.value
-        return try await withCleanup {
-            try await awaitTurn(of: token, store)
-            return try await body {
-                guard try await store.renewLock(lock, token: token, lease: lease) else { throw Busy() }
-            }
-        } cleanup: {
-            _ = try await Task { try await store.unlock(lock, token: token) }.value
-        }
-    }
-
-    private static func awaitTurn(of token: Int64, _ store: FleetStore) async throws {
-        do {
-            while try await !store.holdsLock(lock, number: token) { try await Task.sleep(for: .milliseconds(100)) }
-        } catch {
-            // The ledger ends the wait when the patience has passed.
-            guard (error as? PostgresError)?.sqlState == "LK001" else { throw error }
-            throw Busy()
-        }
     }
 }

@@ -107,6 +107,12 @@ extension Rules {
                 isFix: true,
                 link: .checks)
         }
+        if let fault = wiring.consumersFault {
+            add(
+                .warning,
+                "The management plugin does not list the consumers, so another program could take jobs unnoticed: \(fault).",
+                "check the broker's log, and the permissions of the user in management.url", link: .checks)
+        }
         for (queue, strangers) in Dictionary(grouping: wiring.strangers, by: \.queue).sorted(by: { $0.key < $1.key })
         where FleetBroker.isOwn(queue: queue) && !DeadLetters.queues.contains(queue) {
             let names = Set(strangers.map { "the user \($0.user) on \($0.host)" }).sorted()

@@ -33,6 +33,7 @@ package struct RetryAdvice: Sendable {
         case "may-have-run": "it is not repeatable, and was stopped while it ran"
         case "caught": "its caller\(name) has gone on without it"
         case "compensated": "another job\(name) has already handled its failure"
+        case "undecodable-signal": "its step\(name) would read the same signal again, which its handler cannot decode"
         case "not-needed": "it runs only on failure"
         case "withdrawn": "the job that enqueued it was retried with another payload"
         default: "its state is \(reason)"
@@ -54,6 +55,8 @@ package struct RetryAdvice: Sendable {
         case "compensated": way = "retry its run with \(option("job")), and also name the jobs that it has undone"
         case "handled": way = "retry it with \(option("step")), and also name each step that the later steps took back"
         case "step-indeterminate": way = "retry it with \(option("step")), if that step had no effect"
+        case "undecodable-signal":
+            way = "deploy a handler that can read the signal, or retry it with \(option("step")) to drop the signal"
         default: return nil
         }
         return "To run it all the same, \(way)."
@@ -81,7 +84,7 @@ package struct RetryAdvice: Sendable {
             let resolve = "\(shell: "gaia job resolve \(job) --step \(step) --as succeeded --output JSON")"
             return "\(cause) Give a valid one: \(resolve)"
         }
-        if stopped.objection == nil, let step = stopped.undecodableSignal {
+        if (stopped.objection ?? "undecodable-signal") == "undecodable-signal", let step = stopped.undecodableSignal {
             let cause =
                 "The handler cannot read the signal of its step '\(step)', and a plain retry reads that signal again. "
                 + "Repeat that step, which drops the signal, and then send a valid one."

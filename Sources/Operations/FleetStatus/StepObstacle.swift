@@ -12,6 +12,8 @@ package enum StepObstacle: Sendable, Equatable {
     case undoUnfinished(String)
     /// The job winds down, and this step may have taken effect.
     case inDoubt(String)
+    /// The job winds down, and a failover may have lost the record of a step with an undo.
+    case stepsLost
     /// The job has stopped in another way while it wound down, for example after a failover.
     case interrupted
     /// The handler came to a new step, and had not reached this one.
@@ -42,6 +44,7 @@ package enum StepObstacle: Sendable, Equatable {
         case ("undo.failed", let name?): self = .undoFailed(name)
         case ("undo.missed", let name?): self = .undoMissed(name)
         case ("undo.unknown", let name?): self = .inDoubt(name)
+        case ("undo.lost", _): self = .stepsLost
         default: self = .interrupted
         }
     }
@@ -59,6 +62,7 @@ package enum StepObstacle: Sendable, Equatable {
         case .undoMissed(let step): "the replay of its handler has not found the undo of its step '\(step)'"
         case .undoUnfinished(let step): "the undo of its step '\(step)' has begun, and has no result"
         case .inDoubt(let step): "its step '\(step)' may have taken effect"
+        case .stepsLost: "a failover or a restore may have lost the record of a step that needs an undo"
         case .interrupted: "an attempt to undo its steps may have taken effect"
         case .skipped(let step): "its handler has skipped the recorded step '\(step)'"
         }
@@ -97,6 +101,7 @@ package enum StepObstacle: Sendable, Equatable {
                 resolve("It took effect", step, "succeeded", input: Decision.Input.result),
                 resolve("It had no effect", step, "skipped"), giveUp,
             ]
+        case .stepsLost: return [Decision.Choice("Nothing is left to undo", "retry", job), giveUp]
         case .interrupted: return [Decision.Choice("Go on undoing", "retry", job), giveUp]
         case .skipped(let step):
             return [
@@ -148,6 +153,9 @@ extension RetryAdvice {
                 "If it took effect: \(resolve(step, as: "succeeded")) --output JSON",
                 "If it did not: \(resolve(step, as: "skipped"))",
             ]
+        case .stepsLost:
+            first = "Find out whether the job has done more than its steps show, and undo that by hand."
+            options = [try await retryCommand(job).map { "To let it end afterwards: \($0)" }]
         case .interrupted:
             first = "Find out which undos took effect, and resolve those. Then retry the job."
             options = [try await retryCommand(job).map { "To run the remaining undos: \($0)" }]

@@ -1,3 +1,6 @@
+import FleetModel
+import FleetStore
+import FleetTestKit
 import Testing
 
 @Suite("A key that is used again after its retention", .timeLimit(.minutes(30)))
@@ -77,6 +80,37 @@ struct ReusedKeyTests {
             try await family.correct("p", n: 1)
             try await family.expect("p ready 1, x cancelled 1")
             try await family.expect("select count(*)::text from gaia.signal", is: ["0"])
+        }
+    }
+
+    @Test("The steps of each new job get new idempotency keys, and keep them if a failover loses the job")
+    func stepKeys() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            func claim(_ key: String) async throws -> String? {
+                let ownership = try #require(try await f.ledger.claim(Ledger.request(key), by: f.owner).ownership)
+                return ownership.revisions?["/"]?.text
+            }
+            var seen: [String?] = []
+            for _ in 1...3 {
+                let revision = try await claim("p")
+                try await f.script("select fixture.lose_jobs('{p}')")
+                #expect(try await claim("p") == revision)
+                #expect(!seen.contains(revision))
+                seen.append(revision)
+                try await f.record("p", "charge")
+                try await f.end("p", "succeeded")
+                try await f.outlive("p")
+            }
+            #expect(seen[0] == nil)
+            try await f.send("p")
+            try await f.answer(
+                "select gaia.revision_suffix(revisions, 'charge') <> '' and gaia.revision_suffix(revisions, '') = '' from gaia.job",
+                "true")
+
+            #expect(try await claim("plain") == nil)
+            try await f.end("plain", "succeeded")
+            try await f.outlive("plain")
+            #expect(try await claim("plain") == nil)
         }
     }
 }

@@ -253,6 +253,66 @@ struct RunRepairTests {
             #expect(try await ledger.keysIn("indeterminate") == ["unsafe"])
         }
     }
+
+    @Test("A take-back lets a job go on whose child and grandchild were about to wind down, and undoes nothing")
+    func childrenWindingDown() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("p")
+            for (key, child) in [("p", "c"), ("c", "gc")] {
+                try await f.start(key)
+                try await f.charge(key, "charge")
+                try await f.callChild(key, child)
+                try await f.end(key, "waiting")
+            }
+            try await f.start("gc")
+            try await f.charge("gc", "charge")
+            try await f.write("gc", "sleep", "nap", "waiting")
+            try await f.end("gc", "waiting")
+            let cancel = try await f.ledger.act(.cancel, on: JobFilter(key: "p"))
+            try await f.sql("select")
+            try await f.state("gc", "due to cancelled")
+            let id = try await f.ledger.store.addTakeBack(of: cancel, by: "ada", within: testTimeout)
+            #expect(try await f.ledger.store.startBulkAction(id, by: "ada"))
+            try await f.ledger.advanceAll()
+            try await f.sql("select")
+            for key in ["p", "c", "gc"] { try await f.state(key, "due") }
+            try await f.start("p")
+            try await f.callChild("p", "c")
+            try await f.end("p", "waiting")
+            try await f.steps("p", "charge succeeded!, c waiting!")
+            try await f.state("c", "due")
+        }
+    }
+
+    @Test("A retry of a run leaves a job with an undecodable signal alone, until a worker has started since")
+    func undecodableSignal() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("k", run: "r")
+            try await f.start("k")
+            try await f.answer("gaia.signal('test/k', 'ok', '1')", "sent")
+            try await f.write("k", "signal", "ok", "succeeded", "ok")
+            try await f.throwError("k", "discarded", "step.undecodable", "ok")
+            try await f.answer(
+                "select action || ' ' || reason from gaia.retry_run_plan('r')", "leave undecodable-signal")
+            try await f.answer("select (gaia.retry_objection(job, false)).reason from gaia.job", "undecodable-signal")
+            try await f.answer("select retried from gaia.retry_run('r')", "0")
+            try await f.script("select fixture.add_worker('deployed', '{test}')")
+            try await f.answer("select retried from gaia.retry_run('r')", "1")
+        }
+    }
+
+    @Test("A letter that the leader finds counts in its run once, and keeps nothing of an erased person")
+    func foundLetters() async throws {
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.pool.script("select fixture.list_as_erased('bo')")
+            let letters = [Self.letter("expired"), Self.letter("erased", subject: "bo")]
+            #expect(try await ledger.store.noteFoundLetters(letters) == 2)
+            #expect(try await ledger.store.noteFoundLetters(letters) == 0)
+            #expect(
+                try await ledger.lines("select concat_ws(' ', key, run, subject) from gaia.dead_letter order by key")
+                    == ["erased", "expired r acme"])
+        }
+    }
 }
 
 extension Ledger {

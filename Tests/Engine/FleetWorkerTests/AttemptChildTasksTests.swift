@@ -187,4 +187,50 @@ struct AttemptChildTasksTests {
         }
         #expect(outcome == (isPermanent ? "1" : "retry pay no"))
     }
+
+    @Test(
+        "A failure in a task group lets the other tasks reach their recorded steps", arguments: [false, true], [1, 3])
+    func failureInGroup(isRecorded: Bool, number: Int) async throws {
+        let script = ScriptedSteps(rows: [
+            "book": RecordedStep(
+                kind: .step, answer: isRecorded ? .failed(error: "{}") : .retrying(failures: 1), number: 2),
+            "charge": RecordedStep(kind: .step, answer: Self.done, number: number, isGuarded: true),
+        ])
+        let outcome = try await script.run(patience: testTimeout) { (context: JobContext) async throws -> Int in
+            do {
+                try await withThrowingTaskGroup(of: Int.self) { group in
+                    group.addTask {
+                        try await context.step("book") { () -> Int in
+                            throw JobFailure(.permanent, code: "full", message: "")
+                        }
+                    }
+                    group.addTask {
+                        for _ in 0..<1_000 { await Task.yield() }
+                        try Task.checkCancellation()
+                        return try await context.step("charge", isRepeatable: false) { 1 }
+                    }
+                    for try await _ in group {}
+                }
+                return 0
+            } catch StepError.failed {
+                return try await context.step("apologise") { 2 }
+            }
+        }
+        #expect(outcome == "2")
+    }
+
+    @Test("A task that a wait has left behind is refused and reported when it uses the context")
+    func lostTask() async throws {
+        let script = ScriptedSteps()
+        let kept = ObservedValue<JobContext?>(nil)
+        let outcome = try await script.run { (context: JobContext) async throws -> Int in
+            kept.update { $0 = context }
+            try await context.sleep("nap", for: .days(1))
+            return 0
+        }
+        #expect(outcome == "suspended")
+        let context = try #require(kept.value)
+        await #expect(throws: StepError.self) { try await context.step("late") { 1 } }
+        #expect(script.log.value == ["sleep nap", "lost task"])
+    }
 }

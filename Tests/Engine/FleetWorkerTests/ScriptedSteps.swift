@@ -61,6 +61,8 @@ final class ScriptedSteps: StepLedger {
     ) async throws -> String {
         let steps = AttemptSteps(self, hasSteps: !rows.isEmpty, undoReason: undoReason, patience: patience) {
             isStopping
+        } onLostTask: { [log] _ in
+            log.update { $0.append("lost task") }
         }
         let context = JobContext(
             type: Ship.type, key: "k", attempt: 1, token: 7, subject: nil, traceparent: nil, revisions: revisions,

@@ -459,13 +459,13 @@ struct SharedResourceTests {
             try await place.withStore { store in
                 let turns = ObservedValue<[String]>([])
                 @Sendable func read(as name: String) async throws {
-                    try await DeadLetters.takeTurn(store, patience: testTimeout) { _ in
+                    try await DeadLetterTurn.take(store, patience: testTimeout) { _ in
                         turns.update { $0.append(name) }
                     }
                 }
-                let ada = try await DeadLetters.takeTurn(store) { _ -> Task<Void, any Error> in
-                    await #expect(throws: DeadLetters.Busy.self) {
-                        try await DeadLetters.takeTurn(store, patience: .milliseconds(100)) { _ in }
+                let ada = try await DeadLetterTurn.take(store) { _ -> Task<Void, any Error> in
+                    await #expect(throws: DeadLetterTurn.Busy.self) {
+                        try await DeadLetterTurn.take(store, patience: .milliseconds(100)) { _ in }
                     }
                     let waiting = Task { try await read(as: "ada") }
                     try await eventually("Ada to wait") {

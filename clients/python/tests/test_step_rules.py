@@ -253,6 +253,16 @@ def test_a_replay_that_winds_down_runs_only_the_outstanding_undos_with_their_own
     assert events == ["shop/k/undo:a~3", "shop/k/undo:b"]
 
 
+def test_the_steps_of_a_job_whose_key_was_used_before_have_a_suffix() -> None:
+    keys: list[str] = []
+
+    async def handler(job: Job) -> None:
+        keys.extend([job.idempotency_key, job.step_key("a"), job.step_key("b")])
+
+    attempt(handler, lambda _: {}, step_keys={"b": "shop/k/b~3"}, step_key_suffix="~7")
+    assert keys == ["shop/k", "shop/k/a~7", "shop/k/b~3"]
+
+
 @pytest.mark.parametrize(
     ("error", "code", "undone"), [(ConnectionError(), "ConnectionError", []), (DECLINED, "cancelled", ["a"])]
 )

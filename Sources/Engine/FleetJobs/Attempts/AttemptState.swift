@@ -222,6 +222,9 @@ struct AttemptState {
 
     var hasReachedGuardedSteps: Bool { unreached.isEmpty }
 
+    /// The guarded steps that this attempt has not reached, in no order.
+    var unreachedSteps: Dictionary<ExactText, Int>.Keys { unreached.keys }
+
     func isUnreached(_ name: String) -> Bool { unreached[name] != nil }
 
     mutating func beginStep(_ name: String, inChildTask task: Int?) { inProgress[ExactText(name)] = .some(task) }

@@ -31,6 +31,8 @@ package final class AttemptSteps: Sendable {
         /// While the job winds down: child tasks have had their time to reach the missed undos, before a cancellation and before
         /// a recorded failure. The handler can catch the latter and go on, so each has its own time.
         var hasAwaitedUndos = (cancellation: false, failure: false)
+        /// How often a failure has waited in vain for other tasks to reach their guarded steps.
+        var vainWaits = 0
         var hasWritten = false
         var stepEndedAt: ContinuousClock.Instant?
     }
@@ -106,6 +108,7 @@ package final class AttemptSteps: Sendable {
     let undoReason: String?
     let isDryRun: Bool
     let shouldHandBack: @Sendable () -> Bool
+    let onLostTask: @Sendable (String) -> Void
     private let ledger: any StepLedger
     private let hasSteps: Bool
     let patience: Duration
@@ -118,14 +121,16 @@ package final class AttemptSteps: Sendable {
     ///   - isDryRun: no body runs. Its step only sends `start`, and is then treated as a wait.
     ///   - taskWatch: the executor on which the handler's task was started. Without one, the handler runs on shared threads.
     ///   - shouldHandBack: asked before a step that must not be repeated. True if the worker stops, and the job can run again.
+    ///   - onLostTask: gets the error of a task that uses the context after the attempt. Nobody awaits that task, so log it.
     package init(
         _ ledger: any StepLedger, hasSteps: Bool, undoReason: String? = nil, isDryRun: Bool = false,
         patience: Duration = patienceDefault, taskWatch: ChildTaskWatch? = nil,
-        shouldHandBack: @escaping @Sendable () -> Bool = { false }
+        shouldHandBack: @escaping @Sendable () -> Bool = { false },
+        onLostTask: @escaping @Sendable (String) -> Void = { _ in }
     ) {
         (self.ledger, self.hasSteps, self.undoReason) = (ledger, hasSteps, undoReason)
         (self.isDryRun, self.patience, self.shouldHandBack) = (isDryRun, patience, shouldHandBack)
-        self.taskWatch = taskWatch
+        (self.taskWatch, self.onLostTask) = (taskWatch, onLostTask)
     }
 
     // MARK: The state

@@ -156,8 +156,49 @@ extension AttemptSteps {
         }
     }
 
+    /// Like ``output(of:_:)``, but other tasks reach their guarded steps before an error is thrown.
+    ///
+    /// For example, two tasks of a group have charged and booked, and the booking has failed. In a replay that failure comes at once,
+    /// and would cancel the other task on its way to `charge`. The handler's next new step would then look like the work of a deploy.
+    func deliver(_ answer: StepAnswer, _ visit: Visit) async throws -> String {
+        do { return try Self.output(of: answer, visit) } catch {
+            await awaitGuardedStepsOfOtherTasks(beside: visit)
+            throw error
+        }
+    }
+
+    /// A guarded step with a higher number can also come after the handler's `catch`, and then we wait in vain for ``patience``. So we
+    /// do that only this often in an attempt.
+    private static let vainWaitsMax = 5
+
+    private func awaitGuardedStepsOfOtherTasks(beside visit: Visit) async {
+        let (watch, branch) = (ownWatch, place.branch)
+        guard !read(\.attempt.hasReachedGuardedSteps), watch?.hasHadChildren ?? true else { return }
+        let vainWaits = read(\.vainWaits)
+        let includesLater = (watch == nil || visit.recordedEnd == nil) && vainWaits < Self.vainWaitsMax
+        let lastNumber = includesLater ? Int.max : visit.row?.number ?? Int.max
+        func isAwaiting(_ state: State) -> Bool {
+            guard state.vainWaits == vainWaits, !state.attempt.isClosed, !state.attempt.isStopped(branch) else {
+                return false
+            }
+            // A child task cannot wait, so only steps count.
+            return state.attempt.unreachedSteps.contains { name in
+                guard let row = state.record?[name.text] else { return false }
+                return row.kind == .step && row.number <= lastNumber
+            }
+        }
+        var (progress, since) = (read(\.attempt.progress), ContinuousClock.now)
+        while read(isAwaiting) {
+            do { try await Task.sleep(for: .milliseconds(20)) } catch { return }
+            let now = read(\.attempt.progress)
+            if now != progress { (progress, since) = (now, .now) }
+            if ContinuousClock.now - since > patience { update { $0.vainWaits = max($0.vainWaits, vainWaits + 1) } }
+        }
+    }
+
     /// See ``JobContext/removed(_:)``.
     func remove(_ name: String) async throws {
+        try refuseLostTask(from: "remove a step")
         if undoReason != nil { return }
         let record = try await record()
         guard record[name]?.isGuarded == true else { return }
@@ -244,6 +285,7 @@ extension AttemptSteps {
 
     /// Whether `enqueue` does anything here. It does not in the replay of a job that winds down, or in a stopped branch.
     func allowsEnqueue() throws -> Bool {
+        try refuseLostTask(from: "enqueue a job")
         let place = place
         if place.body != nil { return true }
         if isWindingDown { return false }

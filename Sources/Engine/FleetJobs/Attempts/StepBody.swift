@@ -55,7 +55,7 @@ extension AttemptSteps {
         if let flaw = retry?.flawAsPolicyOfStep { throw StepError.invalid("the step '\(declaration.name)' \(flaw)") }
         let visit = try await visit(declaration, kind: .step)
         if isWindingDown, case .failed = visit.recordedEnd { await awaitUndosOfOtherTasks(beforeFailure: true) }
-        if let end = visit.recordedEnd { return (visit.name, try Self.output(of: end, visit)) }
+        if let end = visit.recordedEnd { return (visit.name, try await deliver(end, visit)) }
         let answer = try await notingAbandonment(of: visit, isRepeatable: isRepeatable) {
             try await awaitTurn(of: visit)
             // The ledger would not record its result, so its body must not run.
@@ -75,7 +75,7 @@ extension AttemptSteps {
                 throw JobSuspension()
             }
         }
-        return (visit.name, try Self.output(of: answer, visit))
+        return (visit.name, try await deliver(answer, visit))
     }
 
     /// Keeps the attempt open meanwhile.

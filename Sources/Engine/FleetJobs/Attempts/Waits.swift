@@ -30,7 +30,7 @@ extension AttemptSteps {
         }
         if answer == nil { answer = try await ask() }
         guard let answer, answer != .waiting else { throw await park(at: visit.name, .wait) }
-        return (visit.name, try Self.output(of: answer, visit))
+        return (visit.name, try await deliver(answer, visit))
     }
 
     /// The branch that reaches its wait last asks the ledger for all of them.

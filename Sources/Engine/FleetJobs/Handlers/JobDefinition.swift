@@ -122,9 +122,9 @@ public struct JobContext: Sendable {
     /// the payload of a job that was refused or has never run. For a name that must never change, use ``key``.
     public var idempotencyKey: String { key + revisionSuffix("") }
 
-    /// As `gaia.revision_suffix`. The empty name stands for the payload.
+    /// As `gaia.revision_suffix`. The empty name stands for the payload, and `/` for all other steps.
     func revisionSuffix(_ name: String) -> String {
-        guard let revision = revisions?[name] else { return "" }
+        guard let revision = revisions?[name] ?? (name.isEmpty ? nil : revisions?["/"]) else { return "" }
         return "~\(revision.text)"
     }
 

@@ -10,7 +10,7 @@ public struct JobStep: Sendable, Equatable {
     public let name: String
     /// Pass this to services that accept such a key. It is the same in all attempts, and no other step has it. It is
     /// `SUBSYSTEM/KEY/NAME`, until an operator repeats the step, corrects the payload that it has refused, or retries the
-    /// job after the step was undone.
+    /// job after the step was undone. It also has a suffix if an earlier job had the same key.
     public let idempotencyKey: String
 }
 

@@ -17,12 +17,30 @@ begin
         else not gaia.has_open_dependents(child.subsystem, child.key) and gaia.needs_undo(child, depth + 1) end;
 end $$;
 
+-- Whether a job may have run a step with an undo that has no row, because a failover or a restore has lost it.
+create or replace function gaia.may_have_lost_undo(job gaia.job) returns boolean
+language plpgsql stable as $$
+begin
+    if not (job.steps_doubted or job.state = 'running') or not job.repeatable
+        or not exists (select from gaia.type_with_undo where type = job.type) then
+        return false;
+    elsif job.steps_doubted then
+        return true;
+    end if;
+    -- The flag is set only when the attempt ends: see gaia.job_changed.
+    return gaia.may_have_ended(job.token);
+end $$;
+
 -- Whether a job has something to undo if it winds down now: a step that has had its effect or may have it, or a failed child with one.
 -- An erasure removes the results that an undo needs, so an erased job has nothing.
 create or replace function gaia.needs_undo(job gaia.job, depth integer default 0) returns boolean
 language plpgsql stable as $$
 begin
-    if job.steps = 0 or job.erased or depth > (gaia.step_limits()).call_depth then
+    if job.erased or depth > (gaia.step_limits()).call_depth then
+        return false;
+    elsif gaia.may_have_lost_undo(job) then
+        return true;
+    elsif job.steps = 0 then
         return false;
     end if;
     return exists (

@@ -84,7 +84,7 @@ extension FleetStore {
         return id
     }
 
-    /// Call it before you publish messages again that the broker has dead-lettered by itself. No bulk cancel could count those.
+    /// Call it before you record or publish messages that the broker has dead-lettered by itself. A bulk cancel can have missed them.
     package func applyBulkCancels(to letters: [DeadJob]) async throws {
         if letters.isEmpty { return }
         let times: [PostgresTimestamp?] = letters.map { letter in

@@ -64,9 +64,9 @@ begin
     return true;
 end $$;
 
--- The broker also dead-letters messages by itself, for example when they expire. The ledger does not learn of those, so no count has them.
--- Call this before you publish dead letters again: it cancels each such job that was sent before a bulk cancel whose filter it meets.
--- A cancel that was limited, stopped or taken back does not apply. Returns how many jobs it has cancelled.
+-- The broker also dead-letters messages by itself, for example when they expire. We learn of those later, so a count can miss them.
+-- Call this before you note such letters or publish them again: it cancels each job that was sent before a bulk cancel whose filter it
+-- meets. A cancel that was limited, stopped or taken back does not apply. Returns how many jobs it has cancelled.
 create or replace function gaia.cancel_unknown_letters(letters gaia.dead_letter[]) returns integer
 language sql as $$
     select count(*) filter (where gaia.bulk_cancel(bulk, subsystem, key))::integer
@@ -76,7 +76,8 @@ language sql as $$
         where bulk.verb = 'cancel' and bulk.state in ('running', 'done') and letter.at < bulk.cutoff and bulk.filter ->> 'payload' = ''
           and bulk.jobs = (select sum(value::bigint) from jsonb_each_text(bulk.states)) and gaia.letter_matches(letter, bulk.filter)
           and not exists (select from gaia.bulk_action where takes_back = bulk.id and state in ('running', 'done', 'stopped'))
-          and not exists (select from gaia.dead_letter_by_key(letter.subsystem, letter.key))
+          and not exists (select from gaia.dead_letter_by_key(letter.subsystem, letter.key) where at <= bulk.cutoff)
+          and not exists (select from gaia.cancellation_by_key(letter.subsystem, letter.key) where bulk_action is not null)
           and not exists (select from gaia.job_by_key(letter.subsystem, letter.key))
         order by letter.subsystem, letter.key, bulk.created_at) reached
 $$;

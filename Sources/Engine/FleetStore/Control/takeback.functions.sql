@@ -98,30 +98,61 @@ language sql stable as $$
     select job.finished_at is null and (job.ends_as is not null or job.state = 'running' and job.claimed_at <= lifted_at)
 $$;
 
--- Lets a job go on that was to wind down, if its replay has not begun, and no child that it stops is unfinished. We end it
--- without its undos and retry it. If the retry is refused, we change nothing, because the undos must then run.
-create or replace function gaia.take_back_ending(bulk gaia.bulk_action, counted gaia.bulk_job) returns void
+-- Ends a job that was to wind down without its undos, and so the children that wind down with it. Returns them as SUBSYSTEM/KEY, each
+-- caller before its children. Raises TB001 if that is not safe for one of them.
+create or replace function gaia.end_without_undos(bulk gaia.bulk_action, the_subsystem text, the_key text) returns text[]
 language plpgsql as $$
 declare
     locked gaia.job;
+    child record;
+    ended text[] := array[the_subsystem || '/' || the_key];
 begin
     select * into locked from gaia.job
-    where subsystem = counted.subsystem and key = counted.key and ends_as = 'cancelled' and finished_at is null and state <> 'running'
+    where subsystem = the_subsystem and key = the_key and ends_as = 'cancelled' and finished_at is null and state <> 'running'
       -- A repeatable undo has no row until it ends. So a replay that was interrupted may have refunded, and left no trace.
       and claimed_at <= (ending_error ->> 'at')::timestamptz
     for no key update skip locked;
-    if not found or gaia.take_back_objection(bulk, locked) is not null or exists (
-        select from gaia.steps_of(locked.subsystem, locked.key) step
-        where step.is_stopping and gaia.is_unfinished(step.child_subsystem, step.child_key)) then
-        return;
-    end if;
-    perform gaia.store_end(locked.subsystem, locked.key, 'cancelled', locked.ending_error, publishes => false);
-    perform gaia.run_again(
-        array[locked.subsystem], array[locked.key], false, '{}', 'its cancel was taken back, with the bulk action ' || bulk.id);
-    if not gaia.is_unfinished(locked.subsystem, locked.key) then
-        -- The retry was refused. This error rolls back the end that we have just stored, and never leaves this function.
+    if not found or gaia.take_back_objection(bulk, locked) is not null then
         raise sqlstate 'TB001';
     end if;
+    -- The end withdraws the calls that the leader has not withdrawn yet, so each open call is stopping afterwards.
+    perform gaia.store_end(locked.subsystem, locked.key, 'cancelled', locked.ending_error, publishes => false);
+    for child in
+        select step.child_subsystem as subsystem, step.child_key as key, bool_and(step.member_of is not null) as has_lost
+        from gaia.steps_of(locked.subsystem, locked.key) step where step.is_stopping group by 1, 2 order by 1, 2
+    loop
+        continue when not gaia.is_unfinished(child.subsystem, child.key);
+        if child.has_lost then
+            -- Another branch was chosen, so this child must stop even if its caller goes on.
+            raise sqlstate 'TB001';
+        elsif exists (select from gaia.job_by_key(child.subsystem, child.key) where ends_as = 'cancelled') then
+            ended := ended || gaia.end_without_undos(bulk, child.subsystem, child.key);
+        elsif exists (select from gaia.cancellation_by_key(child.subsystem, child.key)) then
+            -- Its worker may have seen the request, so we wait until its attempt has ended.
+            raise sqlstate 'TB001';
+        end if;
+    end loop;
+    return ended;
+end $$;
+
+-- Lets a job go on that was to wind down, if no replay has begun for it or its children. We end them without their undos, and retry them.
+-- A child must not wait for its caller to call it again: if the caller were cancelled before that, nobody would undo the child's steps.
+-- If a retry is refused, we change nothing, because the undos must then run.
+create or replace function gaia.take_back_ending(bulk gaia.bulk_action, counted gaia.bulk_job) returns void
+language plpgsql as $$
+declare
+    job_name text;
+    ended gaia.job;
+begin
+    foreach job_name in array gaia.end_without_undos(bulk, counted.subsystem, counted.key) loop
+        select * into ended from gaia.job_named(job_name);
+        perform gaia.run_again(
+            array[ended.subsystem], array[ended.key], false, '{}', 'its cancel was taken back, with the bulk action ' || bulk.id);
+        if not gaia.is_unfinished(ended.subsystem, ended.key) then
+            raise sqlstate 'TB001';
+        end if;
+    end loop;
+-- This error rolls back the ends that we have stored.
 exception when sqlstate 'TB001' then
     return;
 end $$;

@@ -3,7 +3,7 @@
 -- name: deadLetterNote :count
 -- null: @types[], @runs[], @subjects[], @reasons[]
 -- Records that the messages of these jobs were dead-lettered, or that an operator has deleted them. We skip jobs that are stored in
--- gaia.job. If the broker dead-lettered a message by itself, nobody has recorded that, so deleting the message adds its row.
+-- gaia.job. If the broker dead-lettered a message by itself, it may have no row yet, so deleting the message adds one.
 insert into gaia.dead_letter (subsystem, key, dropped_at, type, run, subject, reason)
 select distinct on (subsystem, key)
     subsystem, key, case when @is_dropped::bool then now() end, type, run, case when not @is_dropped then subject end, reason
@@ -14,6 +14,25 @@ order by subsystem, key
 on conflict (subsystem, key) do update
 set at = case when @is_dropped then dead_letter.at else now() end, dropped_at = excluded.dropped_at,
     type = excluded.type, run = excluded.run, subject = excluded.subject, reason = excluded.reason;
+
+-- name: deadLetterFound :count
+-- null: @types[], @runs[], @subjects[], @reasons[]
+-- Records messages that the leader has found in gaia.dead. It can find them again and again, so a letter that we know stays as it is.
+-- Nobody has checked these messages for erased people, and the name of a run can contain a person's id too.
+with erased as materialized (select gaia.erased_among(array_remove(@subjects::text[], null)) as people)
+insert into gaia.dead_letter (subsystem, key, type, run, subject, reason)
+select distinct on (subsystem, key)
+    subsystem, key, type, case when not is_erased then run end, case when not is_erased then subject end, reason
+from erased, unnest(@subsystems::text[], @keys::text[], @types::text[], @runs::text[], @subjects, @reasons::text[])
+    as given (subsystem, key, type, run, subject, reason), lateral (select (subject = any (people)) is true) screened (is_erased)
+where not exists (select from gaia.job_by_key(given.subsystem, given.key))
+order by subsystem, key
+on conflict (subsystem, key) do update
+set at = now(), dropped_at = null, type = excluded.type, run = excluded.run, subject = excluded.subject, reason = excluded.reason
+where dead_letter.dropped_at is not null;
+
+-- name: deadLetterCount :one
+select count(*) from gaia.dead_letter where dropped_at is null;
 
 -- name: deadLetterForget :count
 -- Forgets dead letters that an operator has published again. We keep rows newer than @before: their new message was rejected too.

@@ -230,4 +230,11 @@ extension FleetStore {
     package func retainHistory(term: Int64, atMost limit: Int = 5_000) async throws -> Bool {
         try await pool.execute(SQL.retainHistory(term: term, atMost: limit)) >= limit
     }
+
+    /// Removes some of the ends that no worker has reported, as when a job was cancelled in a wait, and returns their numbers.
+    package func takeUncountedEnds(term: Int64, atMost limit: Int) async throws -> [(
+        type: String, state: String, jobs: Int
+    )] {
+        try await pool.execute(SQL.takeUncountedEnds(term: term, atMost: limit)).map { ($0.type, $0.state, $0.jobs) }
+    }
 }

@@ -133,3 +133,14 @@ group by name
 having min(at) >= to_timestamp(@since::int8)
 order by 2 desc, 1
 limit 100;
+
+-- name: takeUncountedEnds :many
+-- Deletes a batch of gaia.uncounted_end, and returns how many jobs of each type have ended in each state.
+with taken as (
+    delete from gaia.uncounted_end
+    where id = any (array(
+        select id from gaia.uncounted_end where exists (select from gaia.leader where term = @term)
+        limit @at_most::int4 for update skip locked))
+    returning type, state
+)
+select type, state, count(*)::int4 as jobs from taken group by type, state order by type, state;

@@ -147,9 +147,9 @@ language sql as $$
 $$;
 
 -- Returns the suffix, such as '~518302941', that makes an idempotency key new after a retry changed the payload or repeated a step.
--- `name` is the name of a step, or '' for the job itself.
+-- `name` is the name of a step, or '' for the job itself. The steps of a job whose key was used before all have a suffix.
 create or replace function gaia.revision_suffix(revisions jsonb, name text) returns text
-language sql immutable as $$ select coalesce('~' || (revisions ->> name), '') $$;
+language sql immutable as $$ select coalesce('~' || coalesce(revisions ->> name, case when name <> '' then revisions ->> '/' end), '') $$;
 
 -- Returns when a message was published, or '-infinity' if `sent` is missing or implausible. `sent` is by the producer's or broker's clock.
 create or replace function gaia.publish_time(sent timestamptz) returns timestamptz

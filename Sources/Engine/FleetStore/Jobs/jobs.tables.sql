@@ -129,6 +129,7 @@ create table gaia.job (
     -- How often a step or a wait has begun, including those that ran again. It tells which steps have followed which.
     steps_begun integer not null default 0,
     -- When a retry gives a step a new idempotency key, its random suffix is kept here: {"label": 518302941}. The name '' means the job.
+    -- If an earlier job had this key, the name '/' has the suffix of all steps without one of their own: see gaia.used_key.
     revisions jsonb,
     -- The job ran with an earlier payload, and was not refused. So no correction gives the job itself a new idempotency key.
     keeps_key boolean not null default false,
@@ -195,6 +196,24 @@ create index job_called_in_run on gaia.job (run) where is_child and run is not n
 create index job_expiring on gaia.job (expires_at) where expires_at is not null;
 create index job_ending on gaia.job (ending_since) where ending_since is not null;
 create index job_people on gaia.job using gin (people) where people is not null;
+
+-- The keys of deleted jobs that may have run steps. Services can remember the idempotency keys of those steps, so the steps of the next job
+-- with the key get a suffix. That job cannot choose the suffix itself: if a failover loses its row, it must get the same one again.
+create table gaia.used_key (
+    -- From gaia.key_hash, because a key can contain a person's id. If two keys have the same hash, a job gets a suffix without need.
+    hash bigint primary key,
+    revision integer not null,
+    deleted_at timestamptz not null default now()
+);
+create index used_key_age on gaia.used_key (deleted_at);
+
+-- Jobs with steps whose end the ledger has decided between two attempts, as in a wait. No worker reports that, so the leader counts them
+-- in the metric gaia_jobs_total, and deletes the rows.
+create table gaia.uncounted_end (
+    id uuid primary key default gen_random_uuid(),
+    type text not null,
+    state text not null
+) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
 
 -- A job that is about to be stored: see inserting.functions.sql. Each field becomes the column of gaia.job that has the same name.
 create type gaia.new_job as (

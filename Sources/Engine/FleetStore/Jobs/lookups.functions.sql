@@ -48,3 +48,9 @@ language sql stable as $$ select * from gaia.scheduled_job where subsystem = the
 
 create or replace function gaia.cancellation_by_key(the_subsystem text, the_key text) returns setof gaia.cancellation
 language sql stable as $$ select * from gaia.cancellation where subsystem = the_subsystem and key = the_key offset 0 $$;
+
+create or replace function gaia.key_hash(the_subsystem text, the_key text) returns bigint
+language sql immutable as $$ select hashtextextended(the_key, hashtext(the_subsystem)) $$;
+
+create or replace function gaia.used_key_of(the_subsystem text, the_key text) returns setof gaia.used_key
+language sql stable as $$ select * from gaia.used_key where hash = gaia.key_hash(the_subsystem, the_key) offset 0 $$;

@@ -24,7 +24,7 @@ language sql stable as $$
         or exists (select from gaia.unpublished where key = job.key and subsystem = job.subsystem offset 0)
         or exists (select from gaia.backlog_by_key(job.subsystem, job.key))
         -- The job has failed, and nobody has given it up yet, so its steps are not undone.
-        or job.state = 'discarded' and job.steps > 0 and not job.is_dropped and gaia.needs_undo(job)
+        or job.state = 'discarded' and (job.steps > 0 or job.steps_doubted) and not job.is_dropped and gaia.needs_undo(job)
         -- A dependent job that can still run needs the states and outputs of its upstream jobs.
         or exists (
             select from gaia.dependencies_on(job.subsystem || '/' || job.key) dependency,
@@ -94,7 +94,15 @@ declare
     places constant pg_catalog.tid[] := gaia.places_of_jobs(the_subsystem, keys);
 begin
     with gone as (
-        delete from gaia.job where ctid = any (places) returning subsystem, key
+        delete from gaia.job where ctid = any (places)
+        -- A step without an undo has no row while it runs. So a job that was interrupted may have run one that we do not know.
+        returning subsystem, key, created_at, steps_begun > 0 or state <> 'succeeded' and not gaia.has_never_run(job) as may_have_steps
+    ), used_keys as (
+        -- The revision is not random, so that it is the same if a failover makes us delete the job twice.
+        insert into gaia.used_key (hash, revision)
+        select distinct on (1) gaia.key_hash(subsystem, key), 100000000 + abs(gaia.microseconds(created_at)) % 900000000
+        from gone where may_have_steps order by 1
+        on conflict (hash) do update set revision = excluded.revision, deleted_at = now()
     ), sorted as (
         select * from gone order by subsystem, key
     ), cancellations as (

@@ -111,6 +111,12 @@ with now_leading as (
     delete from gaia.decoding
     where name = any (array(
         select name from gaia.decoding where at < now() - interval '1 day' and exists (select from now_leading) for update skip locked))
+), used_keys as (
+    -- By then, services have forgotten the idempotency keys of the deleted job.
+    delete from gaia.used_key
+    where ctid = any (array(
+        select ctid from gaia.used_key where deleted_at < now() - interval '30 days' and exists (select from now_leading)
+        order by deleted_at limit 200000 for update skip locked))
 ), actions as (
     delete from gaia.operator_action where at < now() - interval '90 days' and exists (select from now_leading)
 ), requests as (

@@ -55,6 +55,13 @@ begin
     if found then
         return;
     end if;
+    -- The job would read the same signal, and fail again. Only a deploy can change that, and a deploy starts new workers.
+    select 'undecodable-signal', name into reason, other from gaia.undecodable_signal(stored)
+    where not is_named and not exists (
+        select from gaia.worker where stored.subsystem = any (subsystems) and mode <> 'intake' and started_at > stored.finished_at);
+    if found then
+        return;
+    end if;
     for step in
         select * from gaia.steps_to_reopen(stored, repeat) where kind = 'call' and state <> 'succeeded'
         union all
@@ -273,7 +280,9 @@ begin
         end if;
         -- A failover or a restore may have lost records of this job's steps, so the job stopped at a step that may have run. By retrying,
         -- the operator says that the step did not run. Then no later step ran either, and we can trust the records again.
-        if locked.steps_doubted and locked.state = 'indeterminate' and not gaia.has_skipped_step(locked) then
+        -- A job that winds down may have stopped for another reason, and then the operator has not looked for lost steps yet.
+        if locked.steps_doubted and locked.state = 'indeterminate' and not gaia.has_skipped_step(locked)
+            and (locked.ends_as is null or locked.steps_started > 0 or (gaia.last_error(locked.errors)).code = 'undo.lost') then
             update gaia.job set steps_doubted = false where subsystem = locked.subsystem and key = locked.key;
         end if;
     end loop;

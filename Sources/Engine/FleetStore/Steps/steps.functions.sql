@@ -142,6 +142,10 @@ begin
         delete from gaia.step old where old.key = locked.key and old.subsystem = locked.subsystem and old.name = stored.name;
     end if;
     insert into gaia.step select (store_step.step).*;
+    if step.undo is not null and stored.undo is null then
+        insert into gaia.type_with_undo (type)
+        select locked.type where not exists (select from gaia.type_with_undo where type = locked.type);
+    end if;
     update gaia.job
     set steps = greatest(steps, step.number), steps_begun = greatest(steps_begun, step.began),
         steps_started = steps_started + (step.state = 'started')::integer - (stored.state is not distinct from 'started')::integer,

@@ -95,3 +95,11 @@ create table gaia.signal (
     primary key (key, subsystem, signal_key)
 );
 create index signal_early on gaia.signal (sent_at) where is_early;
+
+-- The types whose jobs have declared an undo. If a failover loses the steps of a job, this tells us whether they can have needed one.
+-- A type can have several rows, so that two transactions never wait for each other to add it.
+create table gaia.type_with_undo (
+    type text not null,
+    id uuid not null default gen_random_uuid(),
+    primary key (type, id)
+);

@@ -18,7 +18,7 @@ begin
     if locked.finished_at is not null and exists (select from gaia.waiter where subsystem = the_subsystem and key = the_key) then
         perform gaia.publish_now(the_subsystem, the_key);
     end if;
-    if locked.key is null or gaia.cancel_with_run(locked) or locked.steps = 0 then
+    if locked.key is null or gaia.cancel_with_run(locked) or locked.steps = 0 and locked.ends_as is null then
         return;
     elsif locked.ends_as is not null then
         perform gaia.continue_ending(locked);

@@ -36,7 +36,7 @@ end $$;
 -- Returns the error that keeps a job from ending after its undos have run, or null if all is undone.
 create or replace function gaia.undo_error(job gaia.job) returns jsonb
 language sql stable as $$
-    select gaia.new_error('unsafe', code, left(message, 1000)) || jsonb_build_object('step', name)
+    select gaia.new_error('unsafe', code, left(message, 1000)) || jsonb_strip_nulls(jsonb_build_object('step', name))
     from (
         select 1 as rank, step.number, 'undo.failed' as code, its_undo.name, format(
             'the undo of the step ''%s'' has failed: %s', step.name, gaia.readable_json(its_undo.output) ->> 'message') as message
@@ -51,6 +51,9 @@ language sql stable as $$
         select 3, number, 'undo.unknown', name, format(
             'the step ''%s'' has no result, but may have had its effect, so it cannot be undone', name)
         from gaia.steps_of(job.subsystem, job.key) step where undo is not null and gaia.is_uncertain(step)
+        union all
+        select 4, 0, 'undo.lost', null, 'the job ran during a failover or a restore, which may have lost the record of a step with an undo'
+        where gaia.may_have_lost_undo(job)
     ) problem
     -- A replay cannot pass a step that it misses, so it misses the later ones too. The earliest is the one to look at.
     order by rank, case code when 'undo.missed' then number else -number end
@@ -114,7 +117,7 @@ begin
     if locked.deferred_token = the_token then
         return true;
     elsif (locked.state, locked.token, locked.worker, locked.epoch) is distinct from ('running'::text, the_token, the_worker, the_epoch)
-        or locked.steps = 0 or new_state not in ('succeeded', 'discarded', 'cancelled') then
+        or new_state not in ('succeeded', 'discarded', 'cancelled') or locked.steps = 0 and not gaia.may_have_lost_undo(locked) then
         return false;
     elsif gaia.postpone_end(
         locked, new_state, error::jsonb || jsonb_build_object('at', gaia.time_text(now())), the_output, is_completion => true) then

@@ -53,7 +53,7 @@ package struct Claiming: Sendable {
         claims.isEmpty && claims.isReady(at: now) && repeats.isEmpty && suspects.isEmpty && !isAlone
     }
 
-    /// Since when claims have only found locked rows. Locked jobs are tried again every second, so if the last one was seen long
+    /// Since when claims have only found locked rows. Locked jobs are tried again within 10 s, so if the last one was seen long
     /// ago, no such job waits here any more.
     func lockedSince(at now: ContinuousClock.Instant) -> ContinuousClock.Instant? {
         locked.flatMap { now - $0.last < Self.stallLimit * 2 ? $0.first : nil }
@@ -240,7 +240,8 @@ extension WorkerCore {
             refuse(batch[0], .malformed, "this message cannot be stored in the ledger: \(reason)")
         } else {
             claiming.locked = (claiming.lockedSince(at: now) ?? now, now)
-            intake.postpone(batch, until: now + Self.lockedPause)
+            let time = nextTry(ofLocked: batch[0].identity)
+            intake.postpone(batch, until: time)
         }
     }
 

@@ -1,3 +1,4 @@
+import FleetBroker
 import FleetModel
 import FleetStore
 
@@ -125,7 +126,10 @@ extension WorkerCore {
             claiming.finished.failed(batch, at: now, using: &random)
             if !canClaim { returnUnclaimed() }
         case .refuse(let refusal):
-            if case .locked = failure { return refusals.postpone(refusal, until: now + Self.lockedPause, at: now) }
+            if case .locked = failure {
+                let time = nextTry(ofLocked: DeadLetter(refusal.delivery).identity)
+                return refusals.postpone(refusal, until: time, at: now)
+            }
             refusals.failed([refusal], at: now, using: &random)
             if !canClaim { returnUnclaimed() }
         case .complete(let batch):
@@ -138,7 +142,8 @@ extension WorkerCore {
             // One outcome that the ledger does not accept must not block the others of its batch.
             if batch.count > 1 { return settledRuns.halve(batch) }
             guard let reason = failure.invalidData else {
-                return settledRuns.postpone(batch[0], until: now + Self.lockedPause, at: now)
+                let time = nextTry(ofLocked: batch[0].run.identity)
+                return settledRuns.postpone(batch[0], until: time, at: now)
             }
             settledRuns.done(at: now)
             unstorable(batch[0], reason)
@@ -155,11 +160,16 @@ extension WorkerCore {
             // The ledger has no job with a key that it cannot store. A worker that stops does not wait for a lock, and leaves the
             // result to the worker that gets the message.
             guard failure.invalidData == nil, !isDraining else { return claiming.unpublished.done(at: now) }
-            claiming.unpublished.postpone(batch[0], until: now + Self.lockedPause, at: now)
+            let time = nextTry(ofLocked: batch[0])
+            claiming.unpublished.postpone(batch[0], until: time, at: now)
         case .release: end(.timedOut)
         }
     }
 
-    /// The pause before the next try for a job whose row is locked.
-    static let lockedPause: Duration = .seconds(1)
+    /// When to try a job again whose row is locked. A worker that stops has no time for long pauses.
+    mutating func nextTry(ofLocked job: JobIdentity?) -> Instant {
+        guard let job, !isDraining else { return now + LockedPauses.shortest }
+        let pause = lockedPauses.pause(for: job, at: now)
+        return now + pause
+    }
 }

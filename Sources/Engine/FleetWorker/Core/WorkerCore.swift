@@ -156,6 +156,7 @@ package struct WorkerCore: Sendable {
     package internal(set) var claiming: Claiming
     var picking: Picking
     var handOver: HandOver
+    var lockedPauses = LockedPauses()
     var refusals = Batcher<RejectedDelivery>(batchMax: 1)
     var settledRuns: Batcher<SettledRun>
     package internal(set) var publishing = Publishing()

@@ -32,7 +32,8 @@ select coalesce((
         'idempotency_key', id || gaia.revision_suffix(revisions, ''),
         'step_keys', coalesce(case when revisions is not null then (
             select json_object_agg(name, id || '/' || name || gaia.revision_suffix(revisions, name))
-            from jsonb_object_keys(revisions) name where name <> '') end, '{}'),
+            from jsonb_object_keys(revisions) name where name not in ('', '/')) end, '{}'),
+        'step_key_suffix', gaia.revision_suffix(revisions, '/'),
         'attempt', attempt, 'max_attempts', attempts_max, 'claim_limit_ms', coalesce(claim_limits -> subsystem, '600000'),
         'deadline_ms', gaia.to_ms(deadline_at - claimed_at), 'subject', subject, 'group', group_name,
         'traceparent', traceparent, 'progress', progress - 'at', 'run', run,
@@ -126,7 +127,9 @@ select coalesce(state = 'running', false) as is_owned,
     case when verb = 'release' and not repeatable then gaia.may_have_ended(given.token) else false end as may_have_run,
     case when (verb <> 'complete' or steps > 0) and not is_undoing then (
         select reason from gaia.cancellation where subsystem = given.subsystem and key = given.key) end as cancel_reason,
-    coalesce(steps > 0, false) as has_steps, coalesce(steps > 0 and deadline_at <= now() and not is_undoing, false) as is_overdue,
+    -- A failover may have lost all the steps of a job. It may still have to stop for them before it ends.
+    coalesce(steps > 0 or steps_doubted or case when verb <> 'complete' then gaia.may_have_ended(given.token) end, false) as has_steps,
+    coalesce(steps > 0 and deadline_at <= now() and not is_undoing, false) as is_overdue,
     started_step, coalesce(has_started_failed, false) as has_started_failed,
     retrying_step, retrying_error, retrying_failures, retrying_backoff, held_name,
     coalesce(

@@ -354,10 +354,10 @@ extension OperationContext {
         // An operator must be able to wait for all readers that have come first.
         let patience: Duration = has(.operate) ? .seconds(30) : .seconds(5)
         do {
-            return try await DeadLetters.takeTurn(store, patience: patience) { renew in
+            return try await DeadLetterTurn.take(store, patience: patience) { renew in
                 try await AMQPSession.withConnection(broker) { try await body($0, renew) }
             }
-        } catch let busy as DeadLetters.Busy {
+        } catch let busy as DeadLetterTurn.Busy {
             throw Problem.unavailable(busy.description)
         } catch {
             throw Problem(refusal: error) ?? error

@@ -70,6 +70,7 @@ package struct BulkView: Codable, Sendable {
             "upstream": "behind a cancelled or dropped job", "child": "whose called job cannot run again",
             "unpatchable": "whose payload or patch the database cannot read",
             "handled": "whose handler has dealt with the failure", "undone": "with steps that were undone",
+            "undecodable-signal": "that would read a signal again that their handler cannot decode",
             "no-time": "not waiting for a time", "no-step": "not waiting in a step",
             "overlap": "that would overlap another tick of their schedule; retry them when it has ended",
             "unsearchable": "dead-lettered, whose payload cannot be searched; check them before you retry them",
@@ -104,7 +105,7 @@ package struct BulkView: Codable, Sendable {
     package var leavesDecisions: Bool {
         let reasons = [
             "decided", "dropped", "indeterminate", "may-have-run", "caught", "compensated", "handled", "undone",
-            "step-indeterminate",
+            "step-indeterminate", "undecodable-signal",
         ]
         return verb == .retry && reasons.contains { leftAlone[$0] != nil }
     }

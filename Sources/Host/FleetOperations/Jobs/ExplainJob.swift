@@ -99,8 +99,8 @@ private struct JobFinder {
             // A command does not take the lock, because its database role may be read-only.
             found =
                 try await context.caller == nil
-                ? readDeadLetters() : DeadLetters.takeTurn(context.store) { _ in try await readDeadLetters() }
-        } catch let busy as DeadLetters.Busy {
+                ? readDeadLetters() : DeadLetterTurn.take(context.store) { _ in try await readDeadLetters() }
+        } catch let busy as DeadLetterTurn.Busy {
             return ExplainJob.Answer(notes: ["\(busy)"])
         } catch let error as AMQPError {
             // A user without the right to read these queues still gets the rest.

@@ -20,7 +20,7 @@ struct DeadLetterEraser {
     private static let uncountedMax = 1_000_000
 
     func erase(in queue: String) async throws -> [Erasure] {
-        try await DeadLetters.takeTurn(store, patience: .seconds(30)) { renew in try await erase(in: queue, renew) }
+        try await DeadLetterTurn.take(store, patience: .seconds(30)) { renew in try await erase(in: queue, renew) }
     }
 
     private func erase(in queue: String, _ renew: () async throws -> Void) async throws -> [Erasure] {

@@ -13,6 +13,8 @@ package struct BrokerWiring: Sendable {
     /// The queues that are bound to `gaia.events`.
     var eventSubscribers: Set<String> = []
     var strangers: [Stranger] = []
+    /// Why the consumers could not be listed. Then we know of no strangers.
+    var consumersFault: String?
 }
 
 extension ManagementClient {
@@ -25,8 +27,15 @@ extension ManagementClient {
             let bindings: [JSONValue] = try await get("exchanges/\(host)/\(FleetBroker.eventsExchange)/bindings/source")
             wiring.eventSubscribers = Set(bindings.compactMap { $0["destination"]?.string })
         }
-        // A broker whose statistics are switched off does not list consumers. The other facts are still useful.
-        let consumers: [JSONValue] = (try? await get("consumers/\(host)")) ?? []
+        // The other facts are useful without the consumers.
+        var consumers: [JSONValue] = []
+        do {
+            consumers = try await get("consumers/\(host)")
+        } catch ManagementError.badRequest {
+            // An operator has switched the broker's statistics off, so it never lists consumers.
+        } catch let error as ManagementError {
+            wiring.consumersFault = error.description
+        }
         wiring.strangers = consumers.compactMap { consumer in
             guard consumer["arguments"]?[FleetBroker.ownConsumerArgument] == nil,
                 let queue = consumer["queue"]?["name"]?.string, let channel = consumer["channel_details"],

@@ -37,6 +37,7 @@ package struct ManagementClient: Sendable {
         switch response.status {
         case 200: break
         case 401, 403: throw ManagementError.denied(user: address.user)
+        case 400: throw ManagementError.badRequest(path: path)
         default: throw ManagementError.failed("/api/\(path) answered with status \(response.status)")
         }
         let decoder = JSONDecoder()
@@ -71,11 +72,14 @@ package struct ManagementClient: Sendable {
 /// Why a request to the management plugin failed.
 package enum ManagementError: Error, CustomStringConvertible {
     case denied(user: String)
+    /// The plugin also answers so if a request needs statistics, and those are switched off.
+    case badRequest(path: String)
     case failed(String)
 
     package var description: String {
         switch self {
         case .failed(let reason): reason
+        case .badRequest(let path): "/api/\(path) answered with status 400"
         case .denied(let user):
             "the login of user \(user) was refused: check its password, and that it has the tag monitoring"
         }

@@ -291,7 +291,8 @@ class JobFacts:
         if formerly is None:
             record.early_keys.add(name)
         name = record.former_names.get(name) or record.resolve(name, formerly)
-        return str(self._attempt.claim["step_keys"].get(name, f"{self.id}/{name}"))
+        claim = self._attempt.claim
+        return str(claim["step_keys"].get(name, f"{self.id}/{name}{claim.get('step_key_suffix', '')}"))
 
     def check(self) -> None:
         """Raises Stopped if the handler must stop. Call it in long computations."""

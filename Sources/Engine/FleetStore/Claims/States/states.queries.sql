@@ -6,7 +6,8 @@
 -- name: claimNew :many
 -- null: @reply_tos[], @correlation_ids[], @subjects[], @traceparents[], @producers[], @backoffs[], @published_ats[], error, wait_us
 -- Stores and claims new jobs that have no run and no deadline. This is the fast path: it skips jobs that are already stored, paused or
--- cancelled, and leaves them to `SQL.claim`. A job for an erased person is stored as cancelled, and is returned with its error.
+-- cancelled, or whose keys were used before, and leaves them to `SQL.claim`. A job for an erased person is stored as cancelled, and is
+-- returned with its error.
 with claimer as materialized (select release from gaia.worker where id = @worker and epoch = @epoch and state <> 'gone')
 insert into gaia.job (
     subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
@@ -23,6 +24,7 @@ from unnest(
 where exists (select from claimer)
   and not exists (select from gaia.pause where scope in ('*', subsystem, type))
   and not exists (select from gaia.cancellation_by_key(arrived.subsystem, arrived.key))
+  and not exists (select from gaia.used_key_of(arrived.subsystem, arrived.key))
 order by subsystem, key
 on conflict do nothing
 returning subsystem, key, token, finished_at, gaia.result_error(errors)::text as error,
@@ -70,7 +72,7 @@ with claimer as materialized (
 ), stored as (
     update gaia.job
     set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
-        finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at) = (
+        finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at, steps_doubted) = (
             select * from gaia.claim_of(job, @worker, @epoch, lowest_token, known.attempts_max, known.repeatable)),
         release = known.release, alone = false, waits_for = null
     -- gaia.insert_jobs has locked these jobs. So gaia.backlog_allows sees what the last holder of the lock has done.
@@ -86,7 +88,8 @@ with claimer as materialized (
         job.reply_to, job.correlation_id, job.run,
         gaia.to_ms(deadline_at - now()) as deadline_ms, gaia.to_ms(now() - aged_from) as age_ms,
         case when state <> 'running' then gaia.result_error(errors)::text end as error,
-        steps > 0 as has_steps, revisions::text as revisions, case when is_undoing then gaia.undo_reason(job) end as undo_reason,
+        steps > 0 or steps_doubted as has_steps, revisions::text as revisions,
+        case when is_undoing then gaia.undo_reason(job) end as undo_reason,
         gaia.first_wait(created_at, queued_at, started_at, claimed_at) as wait_us
 ), noted as (
     -- The delivery that claimed a stored job can name a different reply queue than the job does. We store both queues as waiters, so that
@@ -102,7 +105,7 @@ with claimer as materialized (
 )
 select subsystem, key, attempt, attempts_max, token, gaia.to_ms(deadline_at - now()) as deadline_ms, state, 0::int8 as age_ms,
     0::int2 as crashes, finished_at, case when state <> 'running' then gaia.result_error(errors)::text end as error, false as has_steps,
-    run, gaia.first_wait(now(), queued_at, now(), now()) as wait_us, null as revisions, null as undo_reason
+    run, gaia.first_wait(now(), queued_at, now(), now()) as wait_us, revisions::text as revisions, null as undo_reason
 from inserted
 union all
 select subsystem, key, attempt, attempts_max, token, deadline_ms, state, age_ms, crashes, finished_at, error, has_steps, run, wait_us,

@@ -35,7 +35,7 @@ $$;
 create or replace function gaia.insert_jobs(jobs gaia.new_job[], locks_stored boolean default false)
 returns table (
     subsystem text, key text, state text, attempt integer, attempts_max integer, token bigint, run text, not_before timestamptz,
-    queued_at timestamptz, deadline_at timestamptz, finished_at timestamptz, errors jsonb)
+    queued_at timestamptz, deadline_at timestamptz, finished_at timestamptz, errors jsonb, revisions jsonb)
 language plpgsql strict rows 10 set plan_cache_mode = force_generic_plan as $$
 #variable_conflict use_column
 begin
@@ -44,11 +44,12 @@ begin
         subsystem, key, type, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer, sender, run,
         attempts_max, repeatable, backoff, deadline, priority, group_name, group_skips, debounce, debounce_max,
         state, not_before, queued_at, token, worker, epoch, release, errors,
-        attempt, claimed_at, started_at, aged_from, deadline_at, expires_at, finished_at)
+        attempt, claimed_at, started_at, aged_from, deadline_at, expires_at, finished_at, revisions)
     select subsystem, key, type, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer, sender, run,
         attempts_max, repeatable, backoff, deadline, priority, group_name, group_skips, debounce, debounce_max,
         state, not_before, queued_at, token, worker, epoch, release, errors,
-        (state = 'running')::integer, claimed_at, claimed_at, claimed_at, deadline_at, coalesce(deadline_at, expires_at), finished_at
+        (state = 'running')::integer, claimed_at, claimed_at, claimed_at, deadline_at, coalesce(deadline_at, expires_at), finished_at,
+        (select jsonb_build_object('/', revision) from gaia.used_key_of(given.subsystem, given.key))
     from (select * from unnest(jobs) order by subsystem, key offset 0) given, lateral (
         select case when worker is not null then now() end as claimed_at,
             case state when 'running' then now() + deadline end as deadline_at,
@@ -57,5 +58,6 @@ begin
     where not (locks_stored and exists (
         select from gaia.job stored where stored.subsystem = given.subsystem and stored.key = given.key for no key update))
     on conflict do nothing
-    returning subsystem, key, state::text, attempt, attempts_max, token, run, not_before, queued_at, deadline_at, finished_at, errors;
+    returning subsystem, key, state::text, attempt, attempts_max, token, run, not_before, queued_at, deadline_at, finished_at, errors,
+        revisions;
 end $$;

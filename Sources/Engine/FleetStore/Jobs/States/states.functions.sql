@@ -182,8 +182,14 @@ language plpgsql as $$
 declare
     locked gaia.job;
 begin
-    select * into locked from gaia.job where subsystem = the_subsystem and key = the_key and steps > 0;
-    if found and new_state <> 'indeterminate' then
+    -- A job without steps may have had some that a failover has lost.
+    select * into locked from gaia.job
+    where subsystem = the_subsystem and key = the_key and (steps > 0 or steps_doubted or state = 'running');
+    -- If its end was decided before, the job was counted then.
+    if locked.steps > 0 and locked.state <> 'running' and locked.finished_at is null and locked.ends_as is null then
+        insert into gaia.uncounted_end (type, state) values (locked.type, new_state);
+    end if;
+    if locked.key is not null and new_state <> 'indeterminate' then
         if gaia.postpone_end(locked, new_state, error, the_output, drops) then
             return false;
         end if;

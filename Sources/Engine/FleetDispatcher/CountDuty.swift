@@ -1,0 +1,27 @@
+import CoreMetrics
+import FleetStore
+
+/// Adds the jobs with steps to `gaia_jobs_total` whose end no worker has seen, such as one that is cancelled in a wait.
+actor CountDuty {
+    private let store: FleetStore
+    private let factory: any MetricsFactory
+    private var types: Set<String> = []
+
+    private static let batchMax = 5_000
+    /// Producers choose the types of pull workers' jobs, and each type makes new series.
+    private static let typesMax = 1_000
+
+    init(_ context: DutyContext) { (store, factory) = (context.store, context.record.factory) }
+
+    func round(term: Int64) async throws -> Duration {
+        let ends = try await store.takeUncountedEnds(term: term, atMost: Self.batchMax)
+        for end in ends {
+            if types.count < Self.typesMax { types.insert(end.type) }
+            guard types.contains(end.type) else { continue }
+            let subsystem = String(end.type.prefix { $0 != "." })
+            let labels = [("subsystem", subsystem), ("type", end.type), ("outcome", end.state)]
+            Counter(label: "gaia_jobs_total", dimensions: labels, factory: factory).increment(by: end.jobs)
+        }
+        return ends.map(\.jobs).reduce(0, +) == Self.batchMax ? .milliseconds(20) : .seconds(5)
+    }
+}
