@@ -5,23 +5,23 @@
 @_exported import GAIAFleetClient
 
 extension Worker {
-    /// Creates a worker from the settings. It connects when it runs. Two handlers for one job type stop the program.
+    /// Creates a worker from the settings. It connects when it runs. If `worker.subsystems` is set, it runs only the handlers
+    /// of those subsystems.
     ///
     /// - Parameters:
     ///   - settings: the servers, and the settings `worker.…`, such as the number of slots.
     ///   - definitions: the job types and their handlers.
     ///   - subsystems: more handlers, which have resources. The worker closes them in this order when it ends.
     ///   - logger: gets the worker's log lines.
-    /// - Throws: ``ConfigurationError`` if a setting is missing or invalid.
+    /// - Throws: ``ConfigurationError`` if a setting is missing or invalid, or would have no effect, such as `admin.listen`. Also if a
+    ///   type has two handlers, or a schedule is not valid.
     public convenience init(
         _ settings: FleetConfiguration, definitions: [JobDefinition] = [], subsystems: [any Subsystem] = [],
         logger: Logger
     ) throws(ConfigurationError) {
-        guard settings.traceURL == nil else {
-            throw ConfigurationError(
-                "trace.url", "this worker cannot use it; remove it, or create the worker with Monitoring.services")
-        }
-        self.init(try WorkerConfiguration(settings), definitions: definitions, subsystems: subsystems, logger: logger)
+        let own = try settings.ownWorker(
+            definitions: definitions, subsystems: subsystems, logger: logger, isMonitored: false)
+        self.init(own.configuration, definitions: definitions, subsystems: subsystems, logger: own.logger)
     }
 }
 

@@ -23,10 +23,10 @@
 /// The initializers are in `GAIAFleetClient`. Code that is only given a client, such as a handler, needs only `GAIAFleetJobs`.
 public struct FleetClient: Sendable {
     package let transport: any JobTransport
-    private let name: String
-    private let middleware: [any JobMiddleware]
+    let name: String
+    let middleware: [any JobMiddleware]
     /// The fleet's setting `limits.payload_bytes`, as far as this client knows it.
-    private let payloadBytesMax: Int
+    let payloadBytesMax: Int
     /// The W3C trace context of the current task.
     private let traceparent: @Sendable () -> String?
 
@@ -178,22 +178,6 @@ public struct FleetClient: Sendable {
         }
     }
 
-    /// Adds a schedule, or changes the one of this name. Each of its ticks creates a job with these parameters and options. You can
-    /// call it at each start: the same schedule changes nothing. It needs a running dispatcher.
-    ///
-    /// - Throws: like ``send(_:key:options:)``. The options `delay` and `after` are invalid here.
-    public func schedule<Parameters: JobParameters>(
-        _ parameters: Parameters, name: String, cron: CronRequest, options: JobOptions = JobOptions()
-    ) async throws {
-        let unsent = try options.job(parameters, key: name, producer: self.name)
-        try await middleware[...].send([unsent], invalid: FleetClientError.invalid) { changed in
-            for job in changed {
-                try await transport.put(
-                    schedule: try job.checked(for: .schedule(cron), payloadBytesMax: payloadBytesMax))
-            }
-        }
-    }
-
     /// The job of this type with this key, whoever has sent it. It need not exist yet.
     public func handle<Parameters: JobParameters>(_ type: Parameters.Type, key: String) -> JobHandle<Parameters> {
         JobHandle(JobIdentity(subsystem: Parameters.type.subsystem, key: key), transport: transport)
@@ -230,6 +214,9 @@ package protocol JobTransport: Sendable {
     /// Moves a waiting job to the time, or if that is nil, to the end of the delay.
     func reschedule(_ job: JobIdentity, to time: String?, after delay: Duration?) async throws
     func put(schedule: JobDocument) async throws
+    /// By default this and `removeSchedule` ask `gaia web`.
+    func schedules() async throws -> [ScheduleStatus]
+    func removeSchedule(_ name: String) async throws -> Bool
     func send(_ signal: SignalMessage) async throws
     /// The result of a job that this client may not have sent.
     func result(of job: JobIdentity) -> PendingResult

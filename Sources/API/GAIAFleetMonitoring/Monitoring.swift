@@ -41,7 +41,8 @@ public struct Monitoring: Sendable {
         _ settings: FleetConfiguration, definitions: [JobDefinition] = [], subsystems: [any Subsystem] = [],
         logger: Logger
     ) throws -> [any Service] {
-        let configuration = try WorkerConfiguration(settings)
+        let (configuration, logger) = try settings.ownWorker(
+            definitions: definitions, subsystems: subsystems, logger: logger, isMonitored: true)
         let exporter = try settings.tracing("worker", configuration.name, registry)
         let worker = Worker(
             configuration, definitions: definitions, subsystems: subsystems, logger: logger, metrics: registry,

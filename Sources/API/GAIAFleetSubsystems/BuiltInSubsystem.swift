@@ -24,18 +24,20 @@ extension FleetConfiguration {
     /// Creates built-in subsystems, with the same settings as in `gaia worker`. Pass the whole result to one ``Worker``, which
     /// closes it. If you want their metrics, call `MetricsSystem.bootstrap` first.
     ///
-    /// - Parameter wanted: the subsystems to run. The setting `worker.subsystems` has no effect here.
+    /// - Parameter wanted: the subsystems to run. If `worker.subsystems` is set, only those that it names are created.
     /// - Returns: the subsystems, followed by the resources that they share.
     /// - Throws: ``ConfigurationError`` if a setting is invalid, or if this machine cannot run one of the subsystems.
     public func subsystems(_ wanted: Set<BuiltInSubsystem>) async throws -> [any Subsystem] {
         let settings = try adding(SubsystemFactory.builtInSettings)
         for warning in settings.warnings where !warnings.contains(warning) { logger("gaia").warning("\(warning)") }
-        let factories = SubsystemFactory.builtIn.filter { wanted.map(\.rawValue).contains($0.name) }
+        let names = Set(wanted.map(\.rawValue))
+        let served = workerSubsystems.isEmpty ? names : names.intersection(workerSubsystems)
+        let factories = SubsystemFactory.builtIn.filter { served.contains($0.name) }
         for factory in factories {
             if let obstacle = try factory.obstacle(settings) {
                 throw ConfigurationError("this service cannot run the subsystem '\(factory.name)': \(obstacle)")
             }
         }
-        return try await factories.make(settings, metrics: MetricsSystem.factory)
+        return try await factories.make(settings, metrics: MetricsSystem.factory) + [BuiltInChoice(names)]
     }
 }

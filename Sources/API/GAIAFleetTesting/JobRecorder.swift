@@ -17,6 +17,8 @@ import Synchronization
 /// Priorities and groups are checked and recorded. They have no effect here: no job waits for another of its group, or replaces one.
 /// A job that is sent in a transaction is recorded, and no SQL is executed: see ``withTransaction(isolation:_:)``. `reschedule` changes
 /// the delay of a recorded job. There is no ledger, so `status`, `cancel` and `retry` throw.
+///
+/// The client can set, list and remove schedules, which create no jobs here. It also lists those of the runner's definitions.
 public struct JobRecorder: Sendable {
     /// It checks jobs and calls middleware like any other client. You do not have to run it.
     public let client: FleetClient
@@ -54,9 +56,6 @@ public struct JobRecorder: Sendable {
     /// The jobs that the fleet would run, in the order in which they were sent, with their keys, options and delays.
     public var jobs: [JobDocument] { transport.jobs }
 
-    /// The schedules, sorted by name. They create no jobs here.
-    public var schedules: [JobDocument] { transport.schedules }
-
     /// The signals that were sent, in order and without repeats.
     public var signals: [(job: JobIdentity, name: String, payload: RawJSON)] {
         transport.signals.map { ($0.job, $0.name, $0.payload) }
@@ -84,7 +83,6 @@ private final class RecordedTransaction: Sendable {
 private final class RecordingTransport: JobTransport {
     private struct State {
         var jobs: [JobDocument] = []
-        var schedules: [ExactText: JobDocument] = [:]
         var signals: [SignalMessage] = []
         var byIdentity: [JobIdentity: JobDocument] = [:]
         /// All handles of a job share one run.
@@ -98,15 +96,21 @@ private final class RecordingTransport: JobTransport {
     }
 
     private let runner: JobRunner
+    private let recordedSchedules: RecordedSchedules
     private let state = Mutex(State())
 
-    init(_ runner: JobRunner) { self.runner = runner }
+    init(_ runner: JobRunner) {
+        self.runner = runner
+        recordedSchedules = RecordedSchedules(declaredBy: runner)
+    }
 
     var jobs: [JobDocument] { state.withLock { $0.jobs } }
 
-    var schedules: [JobDocument] { state.withLock { $0.schedules.values.sorted { $0.job.key < $1.job.key } } }
+    func put(schedule: JobDocument) { recordedSchedules.put(schedule) }
 
-    func put(schedule: JobDocument) { state.withLock { $0.schedules[ExactText(schedule.job.key)] = schedule } }
+    func schedules() async throws -> [ScheduleStatus] { try await recordedSchedules.list() }
+
+    func removeSchedule(_ name: String) async throws -> Bool { try await recordedSchedules.remove(name) }
 
     var signals: [SignalMessage] { state.withLock { $0.signals } }
 

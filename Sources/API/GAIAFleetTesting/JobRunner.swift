@@ -18,7 +18,7 @@ import Synchronization
 /// #expect(try run.value.text == "Hello, Ada!")
 /// ```
 public struct JobRunner: Sendable {
-    private let definitions: [JobDefinition]
+    let definitions: [JobDefinition]
     let timeout: Duration?
     let locks: any JobLocks
     let limits: any JobLimits
@@ -238,6 +238,10 @@ public struct JobRunner: Sendable {
     func prepare(_ job: Job) throws -> (JobDefinition, JobDefinition.Prepared) {
         func rejected(_ reason: String, _ message: String) -> FleetClientError {
             .rejected(job.identity, reason: reason, message: message)
+        }
+        // A worker with such a schedule would not start.
+        do { try definitions.checkSchedules(payloadBytesMax: payloadBytesMax) } catch {
+            throw FleetClientError.invalid(error.description)
         }
         guard let definition = definitions.first(where: { $0.type == job.type }) else {
             throw rejected("unknown-type", "there is no handler for '\(job.type)'; pass its definition to a JobRunner")

@@ -27,9 +27,8 @@ public struct FleetConfiguration: SettingGroup {
     package var databasePoolSize = 4
     /// If nil, host name and process id.
     package var workerName: String?
-    /// The setting `worker.subsystems`; empty if it is not set. A ``Worker`` runs all handlers that you pass to it, so use this to
-    /// choose them.
-    public var workerSubsystems: [String] = []
+    /// Empty if the worker runs all its subsystems.
+    package var workerSubsystems: [String] = []
     package var workerCredentials: [SettingEntry] = []
     package var adminListen: String?
     package var adminToken: String?

@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetBroker
+import FleetModel
 import FleetStore
 import PostgresClient
 
@@ -46,7 +47,8 @@ package struct ProcessFailure: Error, CustomStringConvertible {
         case let failure as ProcessFailure: self = failure
         case let error as any ExitStatusError:
             (status, description, hasLines) = (error.exitStatus, error.text, error.hasLines)
-        case is ConfigurationError, is UnfitType: (status, description) = (.configuration, "\(error)")
+        case is ConfigurationError, is UnfitType, is ScheduleRefusal:
+            (status, description) = (.configuration, "\(error)")
         case is NotReady, is BrokerNotReady, is TableLock: (status, description) = (.unavailable, "\(error)")
         case is RegistrationRefused: (status, description) = (.refused, "\(error)")
         case is UnknownZone: (status, description) = (.usage, "\(error)")

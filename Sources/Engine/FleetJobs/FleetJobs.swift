@@ -27,7 +27,7 @@
 ///
 /// | folder | what it has |
 /// |---|---|
-/// | `Jobs` | a job, its type, its states, and its form as a document |
+/// | `Jobs` | a job, its type, its options, its states, its form as a document, and schedules |
 /// | `Handlers` | the definition of a type, and the context that its handler gets |
 /// | `Outcomes` | how an attempt ends, and whether the job is retried |
 /// | `Steps` | steps, waits, undos and branches as a handler sees them, and jobs that wait for others |

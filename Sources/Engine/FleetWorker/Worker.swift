@@ -115,15 +115,16 @@ public final class Worker: Service {
         onReady: @escaping @Sendable () -> Void = {}
     ) {
         var (configuration, owners) = (configuration, [String: [any Subsystem]]())
+        let unserved = configuration.unserved
         for owner in owned {
-            for name in Set(owner.definitions.map(\.type.subsystem)) {
+            for name in Set(owner.definitions.map(\.type.subsystem)) where unserved[name] == nil {
                 owners[name, default: []].append(owner)
                 guard let limit = owner.slotLimit else { continue }
                 configuration.slotLimits[name] = max(1, min(limit, configuration.slotLimits[name] ?? limit))
             }
         }
         self.owners = owners
-        let definitions = owned.flatMap(\.definitions) + definitions
+        let definitions = (owned.flatMap(\.definitions) + definitions).filter { unserved[$0.type.subsystem] == nil }
         self.owned = owned
         let metrics = metrics ?? MetricsSystem.factory
         jobMetrics = JobMetrics(metrics, types: definitions.map(\.type))
@@ -191,7 +192,8 @@ public final class Worker: Service {
 
     /// Runs jobs until a graceful shutdown or until the task is cancelled, and then drains. Call it once.
     ///
-    /// - Throws: if the broker or the database is not ready within `start.wait_ms`, or rejects the login.
+    /// - Throws: if the broker or the database is not ready within `start.wait_ms`, or rejects the login; if a declared schedule is
+    ///   not valid.
     public func run() async throws {
         try await owned.running { try await work() }
     }
@@ -213,10 +215,14 @@ public final class Worker: Service {
                 let worker = try await register()
                 try await retryingLocks { _ = try await roots?.compare(as: worker) }
                 try await retryingLocks { try await store.remember(reportedDefinitions) }
+                if configuration.mode == .push {
+                    try await retryingLocks { try await declareSchedules(of: reportedDefinitions) }
+                }
                 // The pauses come first, so that no paused job starts.
                 feed(.paused(try await currentPauses()))
                 feed(.backlogs(try await currentBacklogs()))
             } catch {
+                await liveness?.close()
                 await pool.close()
                 group.cancelAll()
                 if Task.isShuttingDownGracefully { return logger.notice("stopped before it was ready: \(error)") }

@@ -24,7 +24,8 @@ package struct WorkerConfiguration: ProcessConfiguration {
     /// caller must end the process.
     package var exitsOnOverrun = true
 
-    /// The subsystems of the program that this worker does not serve, each with the reason. Shown by `gaia status`.
+    /// The subsystems of the program that this worker does not serve, each with the reason. It leaves out their handlers, and
+    /// `gaia status` shows the reasons.
     package var unserved: [String: String] = [:]
 
     /// Nil for a worker that runs its jobs.

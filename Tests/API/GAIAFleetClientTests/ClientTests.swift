@@ -103,15 +103,15 @@ struct ClientTests {
     func schedule() async throws {
         try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(recorder)]) { fleet in
             try await client(fleet.place.amqp).withConnection { client in
-                let cron = CronRequest(expression: try CronExpression("@yearly"), overlap: .wait)
                 let options = JobOptions(deadline: .seconds(90), attemptsMax: 3)
-                for _ in 0..<2 { try await client.schedule(work("a"), name: "bell", cron: cron, options: options) }
+                let bell = JobSchedule("bell", cron: "@yearly", work("a"), overlap: .wait, options: options)
+                for _ in 0..<2 { try await client.schedule(bell) }
                 let stored = try #require(try await fleet.store.schedule(named: "bell"))
                 #expect(stored.overlap == "wait" && stored.deadline == .seconds(90) && stored.attemptsMax == 3)
                 #expect(stored.replyTo == nil)
                 let error = try await thrown {
                     try await client.schedule(
-                        work("a"), name: "late", cron: cron, options: JobOptions(delay: .seconds(1)))
+                        JobSchedule("late", cron: "@yearly", work("a"), options: JobOptions(delay: .seconds(1))))
                 }
                 #expect("\(String(describing: error))".contains("cannot be combined"))
             }

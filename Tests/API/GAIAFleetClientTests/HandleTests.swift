@@ -53,6 +53,28 @@ struct HandleTests {
         }
     }
 
+    @Test("It lists all schedules, over several pages, and removes one")
+    func schedules() async throws {
+        try await HTTPFleet.use(definitions: [definition]) { web in
+            let names = (100...200).map { "a&b/c+ \($0)" }
+            let (yearly, payload) = (try CronExpression("@yearly"), #"{"text":"a"}"#)
+            for name in names {
+                try await web.fleet.store.put(
+                    CronSchedule(name: name, expression: yearly, type: Work.type, payload: payload))
+            }
+            let client = client(web)
+            let listed = try await client.schedules()
+            #expect(listed.map(\.name) == names)
+            let first = try #require(listed.first)
+            #expect(first.state == "active" && first.nextTick != nil && first.options == JobOptions())
+            #expect(try first.parameters(as: Work.self) == Work("a"))
+            for exists in [true, false] { #expect(try await client.removeSchedule(names[0]) == exists) }
+            let viewer = self.client(web, token: try await web.addToken("viewer", "view"))
+            #expect(try await outcome { try await viewer.removeSchedule(names[1]) } == "missing_grant")
+            #expect(try await viewer.schedules().count == 100)
+        }
+    }
+
     private func jobs(_ client: FleetClient, _ reader: FleetClient) async throws {
         let key = "a/b ü?%"
         let found = reader.handle(Work.self, key: key)

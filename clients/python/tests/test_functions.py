@@ -303,6 +303,9 @@ def test_workers_set_a_declared_schedule_once(rig: Rig) -> None:
     rig.gaia("cron", "run", f"{rig.subsystem}.report", "--id", "1")
     job = rig.fleet.handle(f"{rig.subsystem}/cron/{rig.subsystem}.report/run-1")
     assert (job.result(PATIENCE), (job.record() or {})["priority"]) == (2, 3)
+    name = f"{rig.subsystem}.report"
+    assert [one["type"] for one in rig.fleet.schedules() if one["name"] == name] == [f"{name}.v1"]
+    assert [rig.fleet.remove_schedule(name) for _ in range(2)] == [True, False]
 
 
 @pytest.mark.long

@@ -305,6 +305,8 @@ public struct JobDefinition: Sendable {
     public let summary: String
     /// Whether its parameters are ``RootParameters``.
     package let hasRootParameters: Bool
+    /// The schedules that its workers store.
+    private(set) var schedules: [ScheduleDraft]
     private var decode: @Sendable ([UInt8]) throws(InvalidParameters) -> Prepared
 
     /// The default ``timeout``: five minutes.
@@ -320,15 +322,17 @@ public struct JobDefinition: Sendable {
     ///   - timeout: how long one attempt may take.
     ///   - isRepeatable: whether a job may run again after it was interrupted.
     ///   - undoesOnFailure: whether a job that fails for good undoes its steps at once. The job must be repeatable.
-    ///   - run: the handler.
+    ///   - schedules: each worker stores them at its start. One that a deploy removes from this list stays until you remove it.
+    ///   - run: the handler. To give it dependencies, such as a pool of connections, pass a method of a struct that has them.
     public init<Parameters: JobParameters>(
         _ parameters: Parameters.Type, summary: String = "", retry: RetryPolicy = RetryPolicy(),
         timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true, undoesOnFailure: Bool = false,
+        schedules: [JobSchedule<Parameters>] = [],
         run: @escaping @Sendable (Parameters, JobContext) async throws -> Parameters.Output
     ) where Parameters.Output: Encodable {
         self.init(
             parameters, summary: summary, retry: retry, timeout: timeout, isRepeatable: isRepeatable,
-            undoesOnFailure: undoesOnFailure
+            undoesOnFailure: undoesOnFailure, schedules: schedules
         ) {
             parameters, context -> String in
             try PayloadCoding.encode(try await run(parameters, context))
@@ -339,11 +343,12 @@ public struct JobDefinition: Sendable {
     public init<Parameters: JobParameters>(
         _ parameters: Parameters.Type, summary: String = "", retry: RetryPolicy = RetryPolicy(),
         timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true, undoesOnFailure: Bool = false,
+        schedules: [JobSchedule<Parameters>] = [],
         run: @escaping @Sendable (Parameters, JobContext) async throws -> Void
     ) where Parameters.Output == Void {
         self.init(
             parameters, summary: summary, retry: retry, timeout: timeout, isRepeatable: isRepeatable,
-            undoesOnFailure: undoesOnFailure
+            undoesOnFailure: undoesOnFailure, schedules: schedules
         ) {
             parameters, context -> String in
             try await run(parameters, context)
@@ -360,12 +365,14 @@ public struct JobDefinition: Sendable {
     public init<Parameters: JobParameters, Value: Encodable>(
         _ parameters: Parameters.Type, summary: String = "", retry: RetryPolicy = RetryPolicy(),
         timeout: Duration = JobDefinition.timeoutDefault, isRepeatable: Bool = true, undoesOnFailure: Bool = false,
+        schedules: [JobSchedule<Parameters>] = [],
         run: @escaping @Sendable (Parameters, JobContext) async throws -> Value
     ) where Parameters.Output == Void { fatalError("the compiler refuses each call") }
 
     private init<Parameters: JobParameters>(
         _: Parameters.Type, summary: String, retry: RetryPolicy, timeout: Duration, isRepeatable: Bool,
-        undoesOnFailure: Bool, rendering run: @escaping @Sendable (Parameters, JobContext) async throws -> String
+        undoesOnFailure: Bool, schedules: [JobSchedule<Parameters>],
+        rendering run: @escaping @Sendable (Parameters, JobContext) async throws -> String
     ) {
         precondition(
             isRepeatable || !undoesOnFailure,
@@ -378,6 +385,7 @@ public struct JobDefinition: Sendable {
         self.isRepeatable = isRepeatable
         self.undoesOnFailure = undoesOnFailure
         self.summary = summary
+        self.schedules = schedules.map(\.draft)
         let hasRootParameters = Parameters.self is any RootParameters.Type
         self.hasRootParameters = hasRootParameters
         let memberCheck = MemberCheck(schema)
@@ -404,17 +412,19 @@ public struct JobDefinition: Sendable {
         }
     }
 
-    /// The same handler for another job type, for example if version 2 has the same parameters as version 1.
+    /// The same handler for another job type, for example if version 2 has the same parameters as version 1. Its schedules get that type too.
     public func renamed(_ type: JobType) -> JobDefinition {
         var definition = self
         definition.type = type
+        for index in schedules.indices { definition.schedules[index].type = type }
         return definition
     }
 
-    /// The same job with middleware around each attempt, and around the jobs that its handler enqueues. The first middleware is the
-    /// outermost.
+    /// The same job with middleware around each attempt, the jobs that its handler enqueues, and its schedules. The first middleware is
+    /// the outermost.
     public func using(_ middleware: [any JobMiddleware]) -> JobDefinition {
         var definition = self
+        for index in schedules.indices { definition.schedules[index].middleware.insert(contentsOf: middleware, at: 0) }
         definition.decode = { [decode] payload throws(InvalidParameters) in
             let job = try decode(payload)
             return Prepared(isRepeatable: job.isRepeatable, rootParameters: job.rootParameters, undo: job.undo) {

@@ -3,8 +3,8 @@
 /// Pass it to a `FleetClient` for sending, and to ``JobDefinition/using(_:)`` for running and for the jobs that the handler enqueues. In
 /// a list, the first middleware is the outermost. All methods only call `next` by default, so implement the one that you need.
 public protocol JobMiddleware: Sendable {
-    /// Called once for each call of `send` or `enqueue`, with all its jobs. You can change the jobs, but pass all of them to `next`,
-    /// in the same order. To refuse them, throw an error.
+    /// Called once for each call of `send` or `enqueue`, with all its jobs, and for each call and schedule. You can change the jobs and
+    /// their ``Job/options``, but pass all of them to `next`, in the same order. To refuse them, throw an error.
     ///
     /// - Parameters:
     ///   - jobs: the jobs to send.

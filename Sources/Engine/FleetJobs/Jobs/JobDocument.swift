@@ -11,7 +11,7 @@ import JSONText
 /// `correlation_id`, `subject`, `run`, `backoff` (see ``Backoff``), `after` (see ``Upstream``), `priority`, and
 /// `group`, `group_failure`, `debounce_ms` and `debounce_max_ms` (see ``JobGroup``). Unknown members are an error, so that a misspelt name is noticed.
 ///
-/// With `cron` (see ``CronRequest``) it is a schedule, and the key is the schedule's name. Each time it is due, it creates a job
+/// With `cron` (see ``JobSchedule``) it is a schedule, and the key is the schedule's name. Each time it is due, it creates a job
 /// with this type, payload and options. A schedule cannot have `delay_ms`, `expires_at`, `after` or `run`.
 public struct JobDocument: Sendable, Equatable {
     /// The type, key and options.
@@ -21,7 +21,7 @@ public struct JobDocument: Sendable, Equatable {
     /// How long to wait before the job runs. Nil means no delay.
     public var delay: Duration? { job.delay }
     /// When the schedule is due. Nil for a single job.
-    public let cron: CronRequest?
+    package let cron: CronRequest?
     /// The jobs that it waits for.
     public var after: [Upstream] { job.after }
 

@@ -4,9 +4,9 @@
 /// the week can have names (`jan`, `mon`). Sunday is 0 or 7. If both the day of the month and the day of the week are restricted,
 /// a day has to match only one of them, as in Vixie cron (crontab(5)). `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly`
 /// work too.
-public struct CronExpression: Sendable, Equatable, CustomStringConvertible {
+package struct CronExpression: Sendable, Equatable, CustomStringConvertible {
     /// The expression as text.
-    public let description: String
+    package let description: String
     private let minutes: Set<Int>
     private let hours: Set<Int>
     private let days: Set<Int>
@@ -22,7 +22,7 @@ public struct CronExpression: Sendable, Equatable, CustomStringConvertible {
     static let yearsAhead = 9
 
     /// Reads an expression such as `30 7 * * mon-fri`.
-    public init(_ text: String) throws(InvalidCronExpression) {
+    package init(_ text: String) throws(InvalidCronExpression) {
         let macros = [
             "@hourly": "0 * * * *", "@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@weekly": "0 0 * * 0",
             "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *",
@@ -122,11 +122,11 @@ public struct CronExpression: Sendable, Equatable, CustomStringConvertible {
 }
 
 /// A text is not a valid cron expression.
-public struct InvalidCronExpression: Error, Sendable, Equatable, CustomStringConvertible {
+package struct InvalidCronExpression: Error, Sendable, Equatable, CustomStringConvertible {
     package let text: String
     let problem: String
     /// What went wrong, for people.
-    public var description: String {
+    package var description: String {
         "'\(text)' is not a valid cron expression: \(problem); write MINUTE HOUR DAY MONTH WEEKDAY, as in '30 7 * * mon-fri'"
     }
 }

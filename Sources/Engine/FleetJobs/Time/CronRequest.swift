@@ -5,15 +5,15 @@
 /// ```
 ///
 /// `every` is required and has a ``CronExpression``. The default `zone` is UTC; the example shows the other defaults.
-public struct CronRequest: Sendable, Equatable {
+package struct CronRequest: Sendable, Equatable {
     /// The minutes at which the schedule is due, in local time.
-    public let expression: CronExpression
+    package let expression: CronExpression
     /// A time zone that the database knows. It is checked when the schedule is stored.
-    public let zone: String
+    package let zone: String
     /// What to do about missed runs.
-    public let catchUp: CronCatchUp
+    package let catchUp: CronCatchUp
     /// What to do while an earlier run has not ended.
-    public let overlap: CronOverlap
+    package let overlap: CronOverlap
 
     /// The longest name of a schedule. It is limited because the keys of the schedule's jobs contain it.
     package static let nameBytesMax = 100
@@ -23,7 +23,7 @@ public struct CronRequest: Sendable, Equatable {
     package static let expressionBytesMax = 500
 
     /// Describes when a schedule is due. The zone is a name such as `Europe/Berlin`.
-    public init(
+    package init(
         expression: CronExpression, zone: String = "UTC", catchUp: CronCatchUp = .last, overlap: CronOverlap = .allow
     ) {
         self.expression = expression

@@ -10,6 +10,8 @@ package struct CronSchedule: Sendable {
     package let payload: String
 
     package static let nameBytesMax = CronRequest.nameBytesMax
+    /// The sender of the schedules that a Swift worker stores at its start.
+    package static let declaredSender = "gaia worker declaration"
 
     package init(
         name: String, expression: CronExpression, zone: String = "UTC", type: JobType, payload: String,
@@ -217,12 +219,7 @@ extension FleetStore {
             try await pool.execute(SQL.cronSetSender(sender: sender, name: job.key, payload: stored.payload))
             return CronPutAnswer(isChanged: false, nextAt: stored.nextAt, isPaused: stored.paused, skipped: 0)
         }
-        if job.needsBacklog, try await !knownTypes().fairSubsystems.contains(job.type.subsystem) {
-            throw InvalidJobDocument(job.modeRefusal)
-        }
-        guard let text = try await pool.execute(SQL.zoneNow(zone: cron.zone)), let now = CivilMinute(text),
-            let first = cron.expression.next(after: now)
-        else { throw UnknownZone(zone: cron.zone, closest: try await zone(like: cron.zone)) }
+        let first = try await firstTick(of: schedule)
         return try await pool.withTransaction { session in
             let (locked, stored) = try await session.execute(
                 SQL.cronLock(name: job.key).and(SQL.cronShow(name: job.key)))
@@ -241,6 +238,26 @@ extension FleetStore {
                     movesTicks: movesTicks))
             return CronPutAnswer(isChanged: true, nextAt: row.nextAt.iso8601, isPaused: row.paused, skipped: skipped)
         }
+    }
+
+    /// The local time of the next tick, if the schedule were added now.
+    ///
+    /// - Throws: ``UnknownZone``; `InvalidJobDocument` if its options need another mode.
+    package func firstTick(of schedule: CronSchedule) async throws -> CivilMinute {
+        let (job, cron) = (schedule.job, schedule.cron)
+        if job.needsBacklog, try await !knownTypes().fairSubsystems.contains(job.type.subsystem) {
+            throw InvalidJobDocument(job.modeRefusal)
+        }
+        guard let text = try await pool.execute(SQL.zoneNow(zone: cron.zone)), let now = CivilMinute(text),
+            let first = cron.expression.next(after: now)
+        else { throw UnknownZone(zone: cron.zone, closest: try await zone(like: cron.zone)) }
+        return first
+    }
+
+    /// The first few names of the schedules of these types that a worker has declared.
+    package func declaredSchedules(of types: [JobType], except names: [String]) async throws -> [String] {
+        try await pool.execute(
+            SQL.cronDeclared(sender: CronSchedule.declaredSender, types: types.map(\.name), names: names))
     }
 
     /// The zone with the most similar name. Also finds a zone if only its city was given.

@@ -64,6 +64,10 @@ returning next_at, paused;
 -- Records who has sent a schedule, unless its payload has changed since.
 update gaia.cron set sender = @sender where name = @name and sender <> @sender and payload = @payload;
 
+-- name: cronDeclared :many
+-- Lists some of the schedules that have this sender and one of these types, but none of these names.
+select name from gaia.cron where sender = @sender and type = any (@types::text[]) and name <> all (@names::text[]) order by name limit 20;
+
 -- name: cronLock :optional
 -- returns: SQL.CronDueRow
 -- null: local_tick, local_now

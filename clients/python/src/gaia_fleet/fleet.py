@@ -32,6 +32,8 @@ J_contra = TypeVar("J_contra", contravariant=True)
 T_co = TypeVar("T_co", covariant=True)
 Arrival = Literal["new", "repeated", "unknown"]
 
+_SCHEDULES_PER_PAGE = 100
+
 
 class _Handler(Protocol[P_contra, J_contra, A, T_co]):
     """A handler must fit both forms. The first finds the type of its parameters, and the second keeps its argument names."""
@@ -161,6 +163,26 @@ class Fleet:
     def run(self, name: str) -> "Run":
         """The jobs of one pipeline."""
         return Run(self, name)
+
+    def schedules(self) -> list[dict[str, Any]]:
+        """All schedules, sorted by name, as `gaia cron list --json` prints them. It needs the grant `view`."""
+        found: list[dict[str, Any]] = []
+        while True:
+            after = f"&after={quote(found[-1]['name'], safe='')}" if found else ""
+            page = self.connection.request("GET", f"/v1/schedules?limit={_SCHEDULES_PER_PAGE}{after}")["schedules"]
+            found += page
+            if len(page) < _SCHEDULES_PER_PAGE:
+                return found
+
+    def remove_schedule(self, name: str) -> bool:
+        """Returns False if there was no such schedule. Its jobs stay. It needs the grant `operate`."""
+        try:
+            self.connection.request("DELETE", f"/v1/schedules/{quote(name, safe='')}")
+        except FleetError as error:
+            if error.code != "not_found":
+                raise
+            return False
+        return True
 
     def close_limit(self, limit: str, duration: timedelta) -> None:
         """Stops all use of a limit for a while, for example because a server asks for a pause. It needs the grant `operate`."""

@@ -1,0 +1,37 @@
+import FleetModel
+import FleetStore
+import Logging
+
+extension Worker {
+    /// Stores the schedules of its definitions. It checks all of them first, so that a release that cannot start changes none.
+    ///
+    /// A schedule that is no longer declared stays. During a rolling deploy, we could not tell a removed schedule from one that only the
+    /// next release has.
+    ///
+    /// - Throws: `ScheduleRefusal`.
+    func declareSchedules(of definitions: [JobDefinition]) async throws {
+        var schedules: [CronSchedule] = []
+        for document in try await definitions.scheduleDocuments(payloadBytesMax: configuration.shared.payloadBytesMax) {
+            guard let schedule = CronSchedule(document.with { $0.producer = CronSchedule.declaredSender }) else {
+                continue
+            }
+            do { _ = try await store.firstTick(of: schedule) } catch {
+                guard error is UnknownZone || error is InvalidJobDocument else { throw error }
+                throw ScheduleRefusal(schedule.job.key, "\(error)")
+            }
+            schedules.append(schedule)
+        }
+        for schedule in schedules {
+            let answer = try await store.put(schedule)
+            guard answer.isChanged else { continue }
+            let remark = answer.remark.map { "; \($0)" } ?? ""
+            logger.info("the schedule '\(schedule.job.key)' is set, and its next tick is at \(answer.nextAt)\(remark)")
+        }
+        for name in try await store.declaredSchedules(of: definitions.map(\.type), except: schedules.map(\.job.key)) {
+            let command: ShellCommand = "gaia cron remove \(name)"
+            logger.warning(
+                "the schedule '\(name)' still exists, but this release does not declare it; to remove it: \(command)"
+            )
+        }
+    }
+}
