@@ -235,7 +235,7 @@ extension RawJSON {
     /// - Parameter what: names the value in the error.
     package init(encoding value: some Encodable, as what: String) throws {
         do { try self.init(PayloadCoding.encode(value)) } catch {
-            throw FleetClientError.invalid("\(what) cannot be written as JSON: \(error)")
+            throw FleetClientError.invalid("\(what) cannot be written as JSON: \(error.explanation)")
         }
     }
 }
@@ -278,7 +278,7 @@ extension JobOptions {
             try parameters.validate()
             job = try Job(parameters, key: key, options: self)
         } catch {
-            throw FleetClientError.invalid("the job '\(key)' is not a valid \(Parameters.type): \(error)")
+            throw FleetClientError.invalid("the job '\(key)' is not a valid \(Parameters.type): \(error.explanation)")
         }
         job.producer = producer
         return job
@@ -289,7 +289,7 @@ extension Job {
     /// The same as `document(for:)`, with the error of a client.
     package func checked(for entrance: JobEntrance, payloadBytesMax: Int? = nil) throws -> JobDocument {
         do { return try document(for: entrance, payloadBytesMax: payloadBytesMax) } catch {
-            throw FleetClientError.invalid("the job '\(key)' is not valid: \(error)")
+            throw FleetClientError.invalid("the job '\(key)' is not valid: \(error.explanation)")
         }
     }
 }

@@ -29,7 +29,6 @@ struct Greet: JobParameters {
     static let type: JobType = "hello.greet.v1"
     static let schema = JSONSchema.object(
         ["name": .string(description: "the person to greet", lengthMax: 100)], required: ["name"])
-    static let outputSchema = JSONSchema.inferred(from: Output.self)
 
     var name: String
 

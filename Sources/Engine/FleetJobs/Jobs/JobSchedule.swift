@@ -62,7 +62,7 @@ package struct ScheduleDraft: Sendable {
     }
 
     fileprivate func checking<Value>(_ body: () throws -> Value) throws(ScheduleRefusal) -> Value {
-        do { return try body() } catch { throw ScheduleRefusal(name, "\(error)") }
+        do { return try body() } catch { throw ScheduleRefusal(name, error.explanation) }
     }
 }
 

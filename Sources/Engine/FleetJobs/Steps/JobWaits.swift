@@ -148,7 +148,7 @@ extension JobContext {
             let defaultKey = "call/\(identity)/\(name)"
             var child: Job
             do { child = try makeChild(key ?? defaultKey) } catch {
-                throw invalid("the parameters are not valid: \(error)")
+                throw invalid("the parameters are not valid: \(error.explanation)")
             }
             child.options = options
             var answer = StepAnswer.waiting

@@ -2,8 +2,6 @@ import GAIAFleetClient
 
 public struct Greet: JobParameters {
     public static let type: JobType = "greeter.greet.v1"
-    public static let schema = JSONSchema.inferred(from: Self.self)
-    public static let outputSchema = JSONSchema.inferred(from: Output.self)
 
     public struct Output: Codable, Sendable {
         public var text: String
@@ -20,7 +18,6 @@ public struct Greet: JobParameters {
 
 public struct GreetClass: JobParameters {
     public static let type: JobType = "greeter.greet-class.v1"
-    public static let schema = JSONSchema.inferred(from: Self.self)
 
     public var names: [String]
 
