@@ -63,8 +63,8 @@ struct SendingTests {
                 try await refusal {
                     try await client.send(large, key: "k", transaction: { _, _ in Issue.record("SQL was executed") })
                 })
-            // The ledger knows the limit once a dispatcher leads.
-            try await fleet.wait(until: "exists (select from gaia.leader)")
+            // The ledger knows the limit once a dispatcher leads. A delayed job runs only then.
+            try await client.send(Work(), key: "led", options: JobOptions(delay: .milliseconds(1))).output(within: testTimeout)
             for way in ["enqueue", "call"] {
                 refusals.append(
                     try await refusal { try await client.send(Work(way), key: way).output(within: testTimeout) })
@@ -72,7 +72,7 @@ struct SendingTests {
             for text in refusals {
                 #expect(text.contains("at most 1048576 are allowed (limits.payload_bytes)"), "\(text)")
             }
-            #expect(recorder.runs.map(\.context.key) == ["enqueue", "call"])
+            #expect(recorder.runs.map(\.context.key) == ["led", "enqueue", "call"])
 
             let strict = FleetClient(fleet.place.amqp, timeout: testTimeout, payloadBytesMax: 5, logger: testLogger)
             #expect(try await refusal { try await strict.send(Work("text"), key: "k") }.contains("at most 5"))
