@@ -1,6 +1,11 @@
 import FleetJobs
-import FoundationEssentials
 import Synchronization
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// One job. Its methods throw ``FleetClientError``, or `CancellationError`.
 ///

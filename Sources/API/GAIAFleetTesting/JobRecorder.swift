@@ -1,7 +1,12 @@
 import FleetJobs
-import FoundationEssentials
 import GAIAFleetJobs
 import Synchronization
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// Records the jobs that your code sends. Pass its ``client`` to the code in place of a client for the broker.
 ///

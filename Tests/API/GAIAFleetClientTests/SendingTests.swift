@@ -64,7 +64,8 @@ struct SendingTests {
                     try await client.send(large, key: "k", transaction: { _, _ in Issue.record("SQL was executed") })
                 })
             // The ledger knows the limit once a dispatcher leads. A delayed job runs only then.
-            try await client.send(Work(), key: "led", options: JobOptions(delay: .milliseconds(1))).output(within: testTimeout)
+            try await client.send(Work(), key: "led", options: JobOptions(delay: .milliseconds(1))).output(
+                within: testTimeout)
             for way in ["enqueue", "call"] {
                 refusals.append(
                     try await refusal { try await client.send(Work(way), key: way).output(within: testTimeout) })

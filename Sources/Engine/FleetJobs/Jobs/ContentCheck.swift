@@ -12,7 +12,7 @@ extension JobDocument {
         // A middleware can have given the job another type, which we do not know.
         guard let parameters = job.origin.parameters, parameters.type == job.type else { return nil }
         do { try Self.read(job.payload, as: parameters) } catch {
-            return "a worker could not read its payload as \(parameters): \(error)"
+            return "a worker could not read its payload as \(parameters): \(error.explanation)"
         }
         return nil
     }
