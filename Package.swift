@@ -11,7 +11,7 @@ let strict: [SwiftSetting] = [
 ]
 
 /// Links several times faster than the default, gold. After each change, the tests and their programs are linked again.
-let fastLinker: [LinkerSetting] = [.unsafeFlags(["-use-ld=lld"])]
+let fastLinker: [LinkerSetting] = [.unsafeFlags(["-use-ld=lld"], .when(platforms: [.linux]))]
 
 /// The targets of one folder.
 ///
@@ -45,10 +45,11 @@ struct Group {
             linkerSettings: libraries.map { .linkedLibrary($0) })
     }
 
-    /// The module map of an installed C library.
-    func system(_ name: String, _ pkgConfig: String, _ package: String) -> Target {
+    /// The module map of an installed C library. SwiftPM also looks in the folder of the Homebrew formula, so it can be keg-only.
+    func system(_ name: String, _ pkgConfig: String, _ package: String, brew formula: String) -> Target {
         .systemLibrary(
-            name: name, path: "Sources/\(self.name)/\(name)", pkgConfig: pkgConfig, providers: [.apt([package])])
+            name: name, path: "Sources/\(self.name)/\(name)", pkgConfig: pkgConfig,
+            providers: [.apt([package]), .brew([formula])])
     }
 
     func executable(
@@ -193,6 +194,8 @@ let deployed: [LinkerSetting] =
 
 let package = Package(
     name: "gaia-fleet",
+    // For jobs, clients, workers and the test kit. The programs and the built-in subsystems need Linux.
+    platforms: [.macOS(.v15)],
     products: [
         .executable(name: "gaia", targets: ["gaia"]),
         .executable(name: "gaia-lab", targets: ["gaia-lab"]),
@@ -233,21 +236,23 @@ let package = Package(
 
         // MARK: Drivers: servers, browsers, files and processes. None knows what a job is.
 
-        drivers.system("CRabbitMQ", "librabbitmq", "librabbitmq-dev"),
-        drivers.system("CPostgres", "libpq", "libpq-dev"),
-        drivers.system("CCurl", "libcurl", "libcurl4-openssl-dev"),
-        drivers.system("CCrypto", "libcrypto", "libssl-dev"),
-        drivers.system("CLibXML", "libxml-2.0", "libxml2-dev"),
+        drivers.system("CRabbitMQ", "librabbitmq", "librabbitmq-dev", brew: "rabbitmq-c"),
+        drivers.system("CPostgres", "libpq", "libpq-dev", brew: "libpq"),
+        drivers.system("CCurl", "libcurl", "libcurl4-openssl-dev", brew: "curl"),
+        drivers.system("CCrypto", "libcrypto", "libssl-dev", brew: "openssl@3"),
+        drivers.system("CLibXML", "libxml-2.0", "libxml2-dev", brew: "libxml2"),
         drivers.c("CFiles", defines: ["_GNU_SOURCE"]),
         drivers.c("CLinux", defines: ["_GNU_SOURCE"]),
+        drivers.c("CPlatform", defines: ["_GNU_SOURCE"]),
+        drivers.library("Platform", ["CPlatform"]),
         drivers.library("Credentials"),
         drivers.library("Digests", ["CCrypto"]),
         drivers.library("TextEncodings"),
-        drivers.library("SystemThreads", ["CLinux", "DurationText", deque]),
+        drivers.library("SystemThreads", ["DurationText", "Platform", deque]),
         drivers.library("Spawning", ["CLinux", "SystemThreads"]),
         drivers.library("AMQPClient", ["CRabbitMQ", "Credentials", "SystemThreads", deque, log]),
         drivers.library("PostgresClient", ["CPostgres", "Credentials", "SystemThreads", deque, log]),
-        drivers.library("AddressPolicy", ["Credentials"]),
+        drivers.library("AddressPolicy", ["Credentials", "Platform"]),
         drivers.library("CurlClient", ["CCurl", "AddressPolicy", "SystemThreads", deque, heap]),
         drivers.library("RootedFiles", ["CFiles", "Digests", "SystemThreads", deque]),
         drivers.library("ObjectStore", ["CLibXML", "CurlClient", "Digests"], isTestable: true),

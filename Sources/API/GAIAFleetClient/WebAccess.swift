@@ -1,9 +1,14 @@
 import Credentials
 import CurlClient
 import FleetModel
-import FoundationEssentials
 import GAIAFleetJobs
 import Synchronization
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// The address of `gaia web`, and a token. A client needs them for all that reads or changes the ledger, such as a cancellation.
 public struct WebAccess: Sendable, CustomReflectable {

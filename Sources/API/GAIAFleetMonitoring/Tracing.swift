@@ -2,9 +2,15 @@ import FleetConfiguration
 import FleetModel
 import FleetObservability
 import FleetTracing
-import FoundationEssentials
 import Logging
+import Platform
 import Tracing
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 extension FleetConfiguration {
     /// Turns on tracing in this process. Call it once, before you create anything that creates spans.
@@ -30,7 +36,7 @@ extension FleetConfiguration {
                 url: traceURL, token: try credential("trace", traceToken, traceTokenFile), ratio: traceRatio,
                 resource: [
                     "service.name": "gaia-\(kind)", "service.namespace": "gaia", "service.instance.id": name,
-                    "service.version": FleetModel.version, "host.name": process.hostName,
+                    "service.version": FleetModel.version, "host.name": Machine.name,
                     "process.pid": "\(process.processIdentifier)", "telemetry.sdk.name": "gaia",
                     "telemetry.sdk.language": "swift",
                 ]), logger: logger("gaia.trace"), metrics: registry)

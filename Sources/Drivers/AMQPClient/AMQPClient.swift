@@ -12,7 +12,7 @@
 ///  publish(messages) ─────> Inbox           ──── batches ───────> ConfirmTracker ─> MethodEncoder ─> Outbound ─────> socket
 ///       <── one continuation per batch ────────────────────────── ConfirmTracker <── ChannelMachine <── librabbitmq <─ socket
 ///                               │
-///                            Wakeup (eventfd): one write per batch, polled with the socket
+///                            Wakeup: one write per batch, polled with the socket
 /// ```
 ///
 /// - Messages cross threads in batches, never one by one.

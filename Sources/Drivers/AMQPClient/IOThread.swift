@@ -1,4 +1,4 @@
-import Glibc
+import Platform
 import SystemThreads
 
 /// Separate threads for librabbitmq. It blocks, and the cooperative pool must not be blocked.

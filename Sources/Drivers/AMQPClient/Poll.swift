@@ -1,4 +1,4 @@
-import Glibc
+import Platform
 import SystemThreads
 
 /// Waits for a socket and a wakeup. The caller must clear the wakeup, or take the messages of its inbox.

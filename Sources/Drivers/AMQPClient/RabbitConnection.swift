@@ -1,6 +1,6 @@
 import CRabbitMQ
 import Credentials
-import Glibc
+import Platform
 import SystemThreads
 
 /// A librabbitmq connection. Only the thread that opened it uses it. It is closed at the end of its scope.
@@ -10,8 +10,8 @@ import SystemThreads
 struct RabbitConnection: ~Copyable {
     /// More channels than a consumer is likely to need.
     private static let maxChannels: Int32 = 2047
-    /// librabbitmq 0.11 cannot use OpenSSL's default bundle. This is Debian's path.
-    private static let systemAuthorityFile = "/etc/ssl/certs/ca-certificates.crt"
+    /// librabbitmq 0.11 cannot use OpenSSL's default bundle.
+    private static let systemAuthorityFile = String(cString: gaia_authority_file)
     /// The largest frame that we accept. The header of a message is always one frame, and RabbitMQ adds to it (`x-death`, with a
     /// copy of all routing keys). It sends such a frame even if it is larger than agreed. ``IOThread`` has enough stack for the
     /// deepest nesting that fits into a publisher's frame.
@@ -331,7 +331,7 @@ struct RabbitConnection: ~Copyable {
         var total = 0
         while !buffer.isEmpty {
             let bytes = buffer.unread
-            let sent = Glibc.send(
+            let sent = Platform.send(
                 descriptor, bytes.baseAddress, bytes.count, Int32(MSG_NOSIGNAL) | Int32(MSG_DONTWAIT))
             if sent > 0 {
                 buffer.consume(sent)

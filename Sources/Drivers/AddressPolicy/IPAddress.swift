@@ -1,4 +1,4 @@
-internal import Glibc
+internal import Platform
 
 /// An IPv4 or IPv6 address without a port.
 package struct IPAddress: Sendable, Hashable, CustomStringConvertible {
@@ -16,6 +16,11 @@ package struct IPAddress: Sendable, Hashable, CustomStringConvertible {
     package init?(_ text: String) {
         // C would end the string at a NUL, Swift would not.
         guard !text.utf8.contains(0) else { return nil }
+        // On macOS, `inet_pton` accepts zones and leading zeros.
+        let last = text.utf8.split(separator: UInt8(ascii: ":")).last.map { Array($0) } ?? []
+        let numbers = last.split(separator: UInt8(ascii: "."))
+        let hasLeadingZero = numbers.count > 1 && numbers.contains { $0.count > 1 && $0.first == UInt8(ascii: "0") }
+        guard !hasLeadingZero, !text.utf8.contains(UInt8(ascii: "%")) else { return nil }
         var bytes = [UInt8](repeating: 0, count: 16)
         if inet_pton(AF_INET, text, &bytes) == 1 {
             self.bytes = Array(bytes[..<4])

@@ -1,4 +1,4 @@
-internal import Glibc
+internal import Platform
 
 /// The system could not tell whether a name has addresses, for example because no name server answered.
 package struct LookupError: Error, CustomStringConvertible {
@@ -11,13 +11,11 @@ extension IPAddress {
     /// - Returns: the addresses, most preferred first; none if the name does not exist or has no address.
     @Sendable package static func lookUp(_ host: String) throws(LookupError) -> [IPAddress] {
         var hints = addrinfo()
-        hints.ai_socktype = Int32(SOCK_STREAM.rawValue)
+        hints.ai_socktype = gaia_stream_socket
         hints.ai_family = AF_UNSPEC
         var list: UnsafeMutablePointer<addrinfo>?
         let code = getaddrinfo(host, nil, &hints, &list)
-        // Swift's Glibc module lacks EAI_NODATA.
-        let noData: Int32 = -5
-        if code == EAI_NONAME || code == noData { return [] }
+        if code == EAI_NONAME || code == gaia_no_address { return [] }
         guard code == 0 else {
             throw LookupError(description: "cannot resolve \(host): \(String(cString: gai_strerror(code)))")
         }
@@ -36,7 +34,7 @@ extension IPAddress {
 
     /// Reads a `sockaddr`; nil if it is neither IPv4 nor IPv6.
     package static func read(socketAddress raw: UnsafeRawPointer) -> IPAddress? {
-        switch Int32(raw.load(as: sa_family_t.self)) {
+        switch Int32(raw.load(as: sockaddr.self).sa_family) {
         case AF_INET:
             withUnsafeBytes(of: raw.load(as: sockaddr_in.self).sin_addr) { IPAddress(bytes: Array($0)) }
         case AF_INET6:

@@ -1,5 +1,5 @@
 package import AddressPolicy
-internal import Glibc
+internal import Platform
 
 /// Limits and settings of a ``CurlMulti``.
 package struct CurlConfiguration: Sendable {

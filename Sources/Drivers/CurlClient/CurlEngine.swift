@@ -1,7 +1,7 @@
 internal import AddressPolicy
 internal import CCurl
-internal import Glibc
 internal import HeapModule
+internal import Platform
 internal import SystemThreads
 
 /// The work of the client's thread. It owns every curl handle and all running transfers.
@@ -52,7 +52,7 @@ final class CurlEngine {
                 inFlight: min(configuration.maxInFlight, configuration.maxConnections),
                 perHost: configuration.maxConnectionsPerHost))
         guard watcher.poller.watch(inbox.wakeup.descriptor, for: .read, token: UInt64(inbox.wakeup.descriptor)) else {
-            throw CurlError(.system, "epoll_ctl: \(String(cString: strerror(errno)))")
+            throw CurlError(.system, "cannot watch a descriptor: \(String(cString: strerror(errno)))")
         }
         try multi.keep(connections: keptConnections)
     }

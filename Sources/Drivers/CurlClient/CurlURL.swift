@@ -1,5 +1,5 @@
 internal import CCurl
-internal import Glibc
+internal import Platform
 
 /// A checked URL. It is parsed by libcurl's own parser. Two different parsers always disagree on some string, so a check with
 /// another parser could be bypassed.
@@ -104,8 +104,9 @@ private struct URLHandle: ~Copyable {
     func encodeHost(what: String) throws(CurlError) {
         guard part(CURLUPART_HOST)?.utf8.contains(where: { $0 > 0x7f }) == true else { return }
         // libcurl reads the name in the encoding of the thread's locale, which is ASCII by default.
-        guard let utf8 = newlocale(1 << LC_CTYPE, "C.UTF-8", nil) else {
-            throw CurlError(.badURL, "\(what) needs the locale C.UTF-8; write its host in the 'xn--' form")
+        guard let utf8 = newlocale(gaia_character_mask, gaia_utf8_locale, nil) else {
+            let locale = String(cString: gaia_utf8_locale)
+            throw CurlError(.badURL, "\(what) needs the locale \(locale); write its host in the 'xn--' form")
         }
         let previous = uselocale(utf8)
         defer {

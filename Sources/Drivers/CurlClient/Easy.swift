@@ -1,6 +1,6 @@
 internal import AddressPolicy
 internal import CCurl
-internal import Glibc
+internal import Platform
 internal import SystemThreads
 
 /// A libcurl handle for one hop, with the data that its callbacks write. Only the client's thread uses it.
@@ -444,8 +444,7 @@ final class Easy {
             }
         }
         // Child processes would inherit a socket opened by libcurl.
-        let descriptor = socket(
-            target.pointee.family, target.pointee.socktype | Int32(SOCK_CLOEXEC.rawValue), target.pointee.protocol)
+        let descriptor = gaia_socket(target.pointee.family, target.pointee.socktype, target.pointee.protocol)
         if descriptor < 0 { socketFailure = .system(errno: errno) } else { opened += 1 }
         return descriptor
     }

@@ -1,5 +1,5 @@
 internal import CCurl
-internal import Glibc
+internal import Platform
 internal import SystemThreads
 
 /// Owns a CURLM, with its connections, DNS cache and TLS sessions.
@@ -101,7 +101,9 @@ final class MultiWatcher {
     private(set) var failure: CurlError?
 
     init() throws(CurlError) {
-        guard let poller = Poller() else { throw CurlError(.system, "epoll: \(String(cString: strerror(errno)))") }
+        guard let poller = Poller() else {
+            throw CurlError(.system, "cannot wait for sockets: \(String(cString: strerror(errno)))")
+        }
         self.poller = poller
     }
 
@@ -124,7 +126,7 @@ final class MultiWatcher {
         if what & CURL_POLL_OUT != 0 { events.insert(.write) }
         let isWatched = !watched.insert(socket).inserted
         if !poller.watch(socket, for: events, token: UInt64(socket), isWatched: isWatched) {
-            fail(CurlError(.system, "epoll_ctl: \(String(cString: strerror(errno)))"))
+            fail(CurlError(.system, "cannot watch a socket: \(String(cString: strerror(errno)))"))
         }
     }
 

@@ -1,4 +1,4 @@
-internal import Glibc
+internal import Platform
 internal import Synchronization
 internal import SystemThreads
 
@@ -28,7 +28,7 @@ final class Shared: Sendable {
         /// Why no more requests are taken: the client is closing, or its thread could not be started.
         var refusal: CurlError?
         var statistics = CurlStatistics()
-        var thread: pthread_t?
+        var thread: SystemThread.Joinable?
     }
 
     private static let closed = CurlError(.closed, "the client was closed before the request")
@@ -44,7 +44,7 @@ final class Shared: Sendable {
     init(_ configuration: CurlConfiguration, maxOutstanding: Int) {
         self.maxOutstanding = maxOutstanding
         guard let inbox else {
-            end(CurlError(.system, "eventfd: \(String(cString: strerror(errno)))"))
+            end(CurlError(.system, "cannot open a descriptor: \(String(cString: strerror(errno)))"))
             return
         }
         do {
@@ -106,13 +106,13 @@ final class Shared: Sendable {
         await ended.waitUncancelled()
         // The first caller joins the thread. That takes no time, because resuming the callers is the last thing that the thread
         // does.
-        if let thread = state.withLock({ $0.thread.take() }) { pthread_join(thread, nil) }
+        if let thread = state.withLock({ $0.thread.take() }) { thread.join() }
     }
 
     /// Closes a client that was deallocated. Returns whether it was still open.
     func abandon() -> Bool {
         // Nobody can join it any more.
-        if let thread = state.withLock({ $0.thread.take() }) { pthread_detach(thread) }
+        if let thread = state.withLock({ $0.thread.take() }) { thread.detach() }
         return beginClosing()
     }
 

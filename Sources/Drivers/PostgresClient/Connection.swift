@@ -1,7 +1,7 @@
 import CPostgres
 import DequeModule
-import Glibc
 import Logging
+import Platform
 import SystemThreads
 
 /// One connection in pipeline mode. Only the IO thread uses it.

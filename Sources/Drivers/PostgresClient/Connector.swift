@@ -1,7 +1,7 @@
 import CPostgres
 import Credentials
-import Glibc
 import Logging
+import Platform
 import Synchronization
 import SystemThreads
 

@@ -1,6 +1,6 @@
 import CPostgres
 import Credentials
-import Glibc
+import Platform
 import SystemThreads
 
 /// Address of the database, and the time limits.

@@ -1,5 +1,5 @@
 import CPostgres
-import Glibc
+import Platform
 
 /// The result of one statement: its rows, and the number of affected rows.
 ///

@@ -1,4 +1,4 @@
-import Glibc
+import Platform
 
 /// A point in time in microseconds, like `timestamptz`. A `timestamp` without time zone is read as UTC.
 ///

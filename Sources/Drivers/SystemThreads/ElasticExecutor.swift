@@ -1,7 +1,6 @@
-import CLinux
 import DequeModule
 internal import Dispatch
-import Glibc
+import Platform
 import Synchronization
 
 /// Runs tasks that can compute or block for long, without holding up each other or Swift's own threads.

@@ -1,5 +1,5 @@
 internal import Dispatch
-import Glibc
+import Platform
 
 /// Continues a task on the thread that has started or resumed it, so that no other thread must be woken. That costs more than most
 /// steps between two requests to a server.

@@ -1,8 +1,7 @@
-import CLinux
-import Glibc
+import Platform
 import Synchronization
 
-/// Waits for many descriptors at once (`epoll`).
+/// Waits for many descriptors at once (`epoll` or `kqueue`).
 ///
 /// Sendable: while one thread waits, any other thread can change what is watched. Only the waiting thread uses the buffer.
 package struct Poller: ~Copyable, @unchecked Sendable {
@@ -10,22 +9,20 @@ package struct Poller: ~Copyable, @unchecked Sendable {
         package let rawValue: UInt32
         package init(rawValue: UInt32) { self.rawValue = rawValue }
 
-        package static let read = Events(rawValue: EPOLLIN.rawValue)
-        package static let write = Events(rawValue: EPOLLOUT.rawValue)
+        package static let read = Events(rawValue: gaia_event_read)
+        package static let write = Events(rawValue: gaia_event_write)
         /// An error or a hang-up. It is always reported.
-        package static let failure = Events(rawValue: EPOLLERR.rawValue | EPOLLHUP.rawValue)
+        package static let failure = Events(rawValue: gaia_event_failure)
     }
 
-    /// Maximum number of events per call. The next call returns the rest.
-    private static let eventsMax = 256
     private let descriptor: Int32
-    private let ready: UnsafeMutablePointer<epoll_event>
+    private let ready: UnsafeMutablePointer<gaia_event>
 
     /// Nil, with `errno` set, if the process has no free file descriptor.
     package init?() {
-        descriptor = epoll_create1(Int32(EPOLL_CLOEXEC))
+        descriptor = gaia_poller_open()
         guard descriptor >= 0 else { return nil }
-        ready = .allocate(capacity: Self.eventsMax)
+        ready = .allocate(capacity: Int(GAIA_EVENTS_MAX))
     }
 
     deinit {
@@ -47,47 +44,40 @@ package struct Poller: ~Copyable, @unchecked Sendable {
     /// - Returns: false, with `errno` set, if the system refuses.
     @discardableResult
     package func watch(_ target: Int32, for events: Events, token: UInt64, isWatched: Bool = false) -> Bool {
-        var event = epoll_event(events: events.rawValue, data: epoll_data_t(u64: token))
-        if events.isEmpty { return !isWatched || epoll_ctl(descriptor, EPOLL_CTL_DEL, target, &event) == 0 }
-        if epoll_ctl(descriptor, isWatched ? EPOLL_CTL_MOD : EPOLL_CTL_ADD, target, &event) == 0 { return true }
-        // A library may have closed it and opened another with the same number.
-        switch errno {
-        case ENOENT: return epoll_ctl(descriptor, EPOLL_CTL_ADD, target, &event) == 0
-        case EEXIST: return epoll_ctl(descriptor, EPOLL_CTL_MOD, target, &event) == 0
-        default: return false
-        }
+        if events.isEmpty { return !isWatched || gaia_poller_forget(descriptor, target) }
+        return gaia_poller_watch(descriptor, target, events.rawValue, token, isWatched)
     }
 
     /// Stops watching a descriptor. Not needed for a closed one.
-    package func forget(_ target: Int32) {
-        var unused = epoll_event()
-        epoll_ctl(descriptor, EPOLL_CTL_DEL, target, &unused)
-    }
+    package func forget(_ target: Int32) { _ = gaia_poller_forget(descriptor, target) }
 
     /// Waits until a descriptor is ready, then calls `body` for each. Errors and hang-ups are always reported.
     ///
     /// - Parameter milliseconds: the maximum wait; negative for no limit.
     package func wait(milliseconds: Int32, _ body: (_ token: UInt64, _ events: Events) -> Void) {
-        let count = epoll_wait(descriptor, ready, Int32(Self.eventsMax), milliseconds)
-        precondition(count >= 0 || errno == EINTR, "epoll_wait: \(String(cString: strerror(errno)))")
+        let count = gaia_poller_wait(descriptor, ready, milliseconds)
+        precondition(count >= 0 || errno == EINTR, "cannot wait for sockets: \(String(cString: strerror(errno)))")
         for index in 0..<max(0, Int(count)) {
-            body(ready[index].data.u64, Events(rawValue: ready[index].events))
+            body(ready[index].token, Events(rawValue: ready[index].events))
         }
     }
 }
 
-/// Wakes a thread that sleeps in `poll` or `epoll_wait` (`eventfd`).
+/// Wakes a thread that sleeps in `poll` or in a ``Poller``.
 package final class Wakeup: Sendable {
+    private let ends: gaia_wakeup
+
     /// Readable from ``signal()`` to ``clear()``.
-    package let descriptor: Int32
+    package var descriptor: Int32 { ends.reading }
 
     /// Nil, with `errno` set, if the process has no free file descriptor.
     package init?() {
-        descriptor = eventfd(0, Int32(EFD_CLOEXEC | EFD_NONBLOCK))
-        if descriptor < 0 { return nil }
+        var ends = gaia_wakeup()
+        guard gaia_wakeup_open(&ends) else { return nil }
+        self.ends = ends
     }
 
-    deinit { close(descriptor) }
+    deinit { gaia_wakeup_close(ends) }
 
     /// Crashes with a message if there is no free file descriptor. For threads that the process needs.
     package static func required() -> Wakeup {
@@ -98,19 +88,11 @@ package final class Wakeup: Sendable {
     fileprivate static let shortage =
         "no free file descriptor for an I/O thread: raise the limit of open files (ulimit -n)"
 
-    package func signal() {
-        // Fails only when its counter is full, and then the thread wakes anyway.
-        _ = eventfd_write(descriptor, 1)
-    }
+    package func signal() { gaia_wakeup_signal(ends) }
 
     package func clear() { _ = takeSignals() }
 
-    fileprivate func takeSignals() -> Int {
-        var count: eventfd_t = 0
-        // Fails only when there was no signal.
-        _ = eventfd_read(descriptor, &count)
-        return Int(count)
-    }
+    fileprivate func takeSignals() -> Int { gaia_wakeup_take(ends) }
 }
 
 /// A queue of messages for an I/O thread. Posting never blocks for long.

@@ -1,6 +1,5 @@
-import CLinux
 @_exported import DurationText
-import Glibc
+import Platform
 
 /// # SystemThreads
 ///
@@ -8,7 +7,7 @@ import Glibc
 /// be blocked.
 ///
 /// All signals are blocked on these threads, because the program's other threads handle them. The exceptions are the signals of
-/// a crash and of the profiler. Thread names are cut to 15 bytes by Linux. They appear in `ps -T`, in `top` and in `gaia profile tasks`.
+/// a crash and of the profiler. Thread names are cut to 15 bytes. They appear in `ps -T`, in `top` and in `gaia profile tasks`.
 package enum SystemThread {
     /// The system refused to start a thread.
     package struct Refusal: Error, CustomStringConvertible {
@@ -22,20 +21,29 @@ package enum SystemThread {
 
     /// Runs `body` on a new thread, which ends with it.
     ///
-    /// - Parameter stackBytes: 0 for the system's default size. Only the pages that are used take memory.
+    /// - Parameter stackBytes: 0 for the default size. Only the pages that are used take memory.
     package static func start(
         _ name: String, stackBytes: Int = 0, _ body: @escaping @Sendable () -> Void
     ) throws(Refusal) {
         try start(name, stackBytes, body, nil)
     }
 
+    /// A thread that must be joined or detached, once.
+    package struct Joinable: Sendable {
+        fileprivate let thread: UInt
+
+        /// Blocks until the thread has ended.
+        package func join() { gaia_thread_join(thread) }
+        package func detach() { gaia_thread_detach(thread) }
+    }
+
     /// The same for a thread that the caller must join or detach.
     package static func startJoinable(_ name: String, _ body: @escaping @Sendable () -> Void) throws(Refusal)
-        -> pthread_t
+        -> Joinable
     {
-        var thread = pthread_t()
+        var thread: UInt = 0
         try start(name, 0, body, &thread)
-        return thread
+        return Joinable(thread: thread)
     }
 
     private final class Body: Sendable {
@@ -45,7 +53,7 @@ package enum SystemThread {
 
     private static func start(
         _ name: String, _ stackBytes: Int, _ body: @escaping @Sendable () -> Void,
-        _ thread: UnsafeMutablePointer<pthread_t>?
+        _ thread: UnsafeMutablePointer<UInt>?
     ) throws(Refusal) {
         let kept = Unmanaged.passRetained(Body(body))
         let code = gaia_thread_start(

@@ -1,6 +1,11 @@
 import AMQPClient
 import FleetModel
+
+#if canImport(FoundationEssentials)
 import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// The headers that the fleet reads and writes.
 package enum JobHeader {

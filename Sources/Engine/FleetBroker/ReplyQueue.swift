@@ -1,6 +1,11 @@
 import AMQPClient
-import FoundationEssentials
 import Logging
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// An exclusive queue for results. The broker deletes it when the connection is closed.
 package struct ReplyQueue: Sendable {

@@ -1,8 +1,13 @@
 import FleetModel
 import FleetObservability
 import FleetWorker
-import FoundationEssentials
 import Logging
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// The settings of a process, from a YAML file and from environment variables.
 ///

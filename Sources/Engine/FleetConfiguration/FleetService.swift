@@ -4,11 +4,16 @@ import FleetModel
 import FleetObservability
 import FleetStore
 import FleetWorker
-import FoundationEssentials
-import Glibc
 import Logging
+import Platform
 import PostgresClient
 import ServiceLifecycle
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// Runs your own service with the same settings as `gaia`.
 public enum FleetService {
@@ -125,9 +130,9 @@ extension WorkerConfiguration {
     /// - Throws: ``ConfigurationError`` if a setting is missing or invalid.
     package init(_ settings: FleetConfiguration, name: String? = nil) throws(ConfigurationError) {
         let process = ProcessInfo.processInfo
-        let name = name ?? settings.workerName ?? "\(process.hostName)-\(process.processIdentifier)"
+        let name = name ?? settings.workerName ?? "\(Machine.name)-\(process.processIdentifier)"
         self.init(
-            amqp: try settings.amqp(name), database: try settings.database(name), name: name, host: process.hostName)
+            amqp: try settings.amqp(name), database: try settings.database(name), name: name, host: Machine.name)
         self.settings = try settings.settings(WorkerSettings.self)
         shared = settings.shared
         if let text = process.environment["GAIA_FAULT_POINT"], !text.isEmpty {

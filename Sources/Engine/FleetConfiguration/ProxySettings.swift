@@ -1,7 +1,12 @@
 import AddressPolicy
 import Credentials
 import FleetModel
+
+#if canImport(FoundationEssentials)
 import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// The settings `proxy.…`. The URL stays a text until it is used, because the error for an invalid setting repeats its value.
 package struct ProxySettings: SettingGroup {

@@ -1,6 +1,11 @@
 import Credentials
 import FleetModel
+
+#if canImport(FoundationEssentials)
 import FoundationEssentials
+#else
+import Foundation
+#endif
 
 extension FleetConfiguration {
     /// Reads a secret from a file, such as a Docker or Kubernetes secret. Spaces and line breaks around it are removed.

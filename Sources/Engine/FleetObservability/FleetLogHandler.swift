@@ -1,7 +1,12 @@
 import FleetModel
-import FoundationEssentials
-import Glibc
 import Logging
+import Platform
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// Writes log lines as text for people, or as one JSON object per line for programs.
 ///
@@ -103,7 +108,7 @@ package enum StandardError {
     package static func write(_ line: String) {
         var rest = Array(line.utf8)[...]
         while !rest.isEmpty {
-            let count = rest.withUnsafeBytes { Glibc.write(STDERR_FILENO, $0.baseAddress, $0.count) }
+            let count = rest.withUnsafeBytes { Platform.write(STDERR_FILENO, $0.baseAddress, $0.count) }
             rest = rest.dropFirst(max(0, count))
             if count >= 0 || errno == EINTR { continue }
             // If standard error is broken, there is nowhere to report it.

@@ -1,4 +1,4 @@
-import Glibc
+import Platform
 
 /// A step at which a worker process kills itself with SIGKILL, so that a test can show how the fleet recovers.
 ///

@@ -3,8 +3,8 @@ import FleetBroker
 import FleetCoordination
 import FleetModel
 import FleetStore
-import Glibc
 import Logging
+import Platform
 import SystemThreads
 
 /// Performs the core's actions, and reports the results to it.

@@ -1,5 +1,5 @@
 import FleetModel
-import Glibc
+import Platform
 import Synchronization
 import SystemThreads
 

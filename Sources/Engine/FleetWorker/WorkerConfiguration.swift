@@ -1,8 +1,13 @@
 import AMQPClient
 import FleetModel
 import FleetStore
-import FoundationEssentials
 import PostgresClient
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// How a worker connects to its servers, and how many jobs it runs at once.
 package struct WorkerConfiguration: ProcessConfiguration {

@@ -1,8 +1,8 @@
-import Glibc
 import Hummingbird
 import HummingbirdCore
 import Logging
 import NIOCore
+import Platform
 import ServiceLifecycle
 import Synchronization
 

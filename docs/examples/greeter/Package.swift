@@ -3,6 +3,7 @@ import PackageDescription
 
 let package = Package(
     name: "greeter",
+    platforms: [.macOS(.v15)],
     dependencies: [
         .package(name: "gaia-fleet", path: "../../.."),  // the path of your checkout
         .package(url: "https://github.com/apple/swift-metrics", from: "2.5.0"),

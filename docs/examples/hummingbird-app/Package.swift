@@ -3,6 +3,7 @@ import PackageDescription
 
 let package = Package(
     name: "shop",
+    platforms: [.macOS(.v15)],
     dependencies: [
         .package(url: "https://git.example.org/gaia-fleet", from: "0.1.0"),
         .package(url: "https://github.com/apple/swift-distributed-tracing", from: "1.7.0"),

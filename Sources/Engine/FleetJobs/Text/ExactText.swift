@@ -17,10 +17,10 @@ package struct ExactText: Sendable, Hashable, Comparable, CustomStringConvertibl
     package var description: String { text }
 
     package static func == (left: ExactText, right: ExactText) -> Bool {
-        let (left, right) = (left.text.utf8Span.span, right.text.utf8Span.span)
-        guard left.count == right.count else { return false }
-        return left.withUnsafeBytes { left in
-            right.withUnsafeBytes { right in
+        var (left, right) = (left.text, right.text)
+        guard left.utf8.count == right.utf8.count else { return false }
+        return left.withUTF8 { left in
+            right.withUTF8 { right in
                 guard let first = left.baseAddress, let second = right.baseAddress else { return true }
                 // Each job is looked up about six times. A loop over the bytes would take three times as long.
                 return memcmp(first, second, left.count) == 0
@@ -29,7 +29,8 @@ package struct ExactText: Sendable, Hashable, Comparable, CustomStringConvertibl
     }
 
     package func hash(into hasher: inout Hasher) {
-        text.utf8Span.span.withUnsafeBytes { hasher.combine(bytes: $0) }
+        var text = text
+        text.withUTF8 { hasher.combine(bytes: UnsafeRawBufferPointer($0)) }
     }
 
     package static func < (left: ExactText, right: ExactText) -> Bool {

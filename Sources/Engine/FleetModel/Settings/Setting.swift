@@ -1,4 +1,4 @@
-import Glibc
+import Platform
 
 /// The settings of one part of the fleet, such as a subsystem.
 ///

@@ -1,6 +1,11 @@
 import FleetModel
-import FoundationEssentials
 import PostgresClient
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// A job, for `gaia job show`.
 package struct JobRecord: Sendable {

@@ -1,6 +1,11 @@
 import FleetModel
-import FoundationEssentials
 import PostgresClient
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// Which jobs a search or a bulk action is about. A job must meet every condition. An empty text means "any".
 package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible {

@@ -1,6 +1,11 @@
 import FleetModel
-import FoundationEssentials
 import JSONText
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// Hides each value that looks like a credential, for people who can see a job without the grant `read`.
 ///

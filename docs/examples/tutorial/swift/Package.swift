@@ -3,6 +3,7 @@ import PackageDescription
 
 let package = Package(
     name: "wordcount",
+    platforms: [.macOS(.v15)],
     dependencies: [
         .package(name: "gaia-fleet", path: "../../../..")  // the path of your checkout
     ],
