@@ -31,3 +31,24 @@ jobs:
         env:
           GAIA_OPTIMIZE_SIMULATION: '1'
           GAIA_SIMULATION_WORLDS: '50000'
+
+  # A user's client, worker and tests. The fleet's own programs need Linux, so no worker is run against servers here.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - name: Choose the newest Xcode, for Swift 6.2 or later
+        run: |
+          sudo xcode-select --switch "$(printf '%s\n' /Applications/Xcode_26*.app | sort -V | tail -n 1)"
+          swift --version
+      - name: Build the test kit without Homebrew's libraries
+        run: swift build --target GAIAFleetTesting
+      - run: brew install pkgconf rabbitmq-c libpq curl openssl@3
+      - run: swift build --package-path docs/examples/greeter
+      - run: swift test --package-path docs/examples/greeter
+      - name: Check that the worker starts, and asks for its settings
+        run: |
+          status=0
+          docs/examples/greeter/.build/debug/greeter || status=$?
+          test "$status" = 78

@@ -11,7 +11,7 @@
 /// The C library, for the code of clients and workers. That code must also build on macOS, where the library has another name.
 ///
 /// Use only what POSIX defines. `CPlatform` has a function for each thing that Linux and macOS do in different ways, such as epoll
-/// and kqueue. `PortabilityTests` checks this.
+/// and kqueue. `LayerTests` checks this.
 package enum Machine {
     /// The host name. On macOS, Foundation would ask a name server for it, which can take many seconds.
     package static var name: String {

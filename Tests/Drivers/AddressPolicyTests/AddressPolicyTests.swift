@@ -64,6 +64,7 @@ struct AddressPolicyTests {
     @Test(
         "Unusual notations are not accepted as addresses",
         arguments: [
+            "0177.0.0.1", "::ffff:127.0.0.01",
             "127.1", "0177.0.0.1x", "2130706433", "0x7f.0.0.1", "", "::1%lo", "[::1]", "a.example", "1.2.3.4\u{0}",
         ])
     func spelling(text: String) { #expect(IPAddress(text) == nil) }

@@ -5,13 +5,13 @@ import Testing
 /// The layers in docs/architecture.md. The build refuses an import that Package.swift does not declare, so these tests read the imports.
 @Suite("Layers")
 struct LayerTests {
-    private struct Target {
+    struct Target {
         let group: String
         var imports: Set<String> = []
     }
 
     /// The targets under `Sources`, by the name of their module.
-    private var targets: [String: Target] = [:]
+    private(set) var targets: [String: Target] = [:]
 
     init() throws {
         let root = "\(packageRoot)/Sources"
