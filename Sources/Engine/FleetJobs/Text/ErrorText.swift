@@ -24,6 +24,10 @@ extension Error {
     /// An `NSError` prints its message inside a dump of its `userInfo`, and so does a `URLError`, which wraps one. We read it by
     /// reflection, because `localizedDescription` needs all of Foundation, which a worker does not link.
     private static func explanation(ofNSError error: Any) -> String? {
+        #if canImport(Darwin)
+        // Here it is an Objective-C class, which reflection cannot read.
+        return (error as? NSError).map { "\($0.localizedDescription) (\($0.domain) \($0.code))" }
+        #else
         let fields = Mirror(reflecting: error).children
         func field(_ name: String) -> Any? { fields.first { $0.label == name }?.value }
         if let wrapped = field("_nsError") { return explanation(ofNSError: wrapped) }
@@ -31,5 +35,6 @@ extension Error {
             let domain = field("_domain"), let code = field("_code")
         else { return nil }
         return "\(message) (\(domain) \(code))"
+        #endif
     }
 }

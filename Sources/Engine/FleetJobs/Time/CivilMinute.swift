@@ -4,7 +4,7 @@ import Darwin
 import Glibc
 #endif
 
-/// A date and time of day, to the minute, without a time zone. The C library knows the calendar.
+/// A date and time of day, to the minute, without a time zone.
 package struct CivilMinute: Sendable, Comparable, CustomStringConvertible {
     let year, month, day, hour, minute: Int
     /// 0 is Sunday.
@@ -23,10 +23,18 @@ package struct CivilMinute: Sendable, Comparable, CustomStringConvertible {
 
     /// A number that is too large is carried over: 32 January is 1 February.
     init(year: Int, month: Int, day: Int = 1, hour: Int = 0, minute: Int = 0) {
-        var time = tm()
-        (time.tm_year, time.tm_mon, time.tm_mday) = (Int32(year - 1_900), Int32(month - 1), Int32(day))
-        (time.tm_hour, time.tm_min) = (Int32(hour), Int32(minute))
-        self.init(secondsSince1970: timegm(&time))
+        // On macOS, `timegm` fails for the years before 1900, so we count the days ourselves.
+        func floored(_ number: Int, by divisor: Int) -> Int { number / divisor - (number % divisor < 0 ? 1 : 0) }
+        // These years begin in March, so that a leap day is the last day of its year.
+        let months = year * 12 + month - 3
+        let years = floored(months, by: 12)
+        let leapDays = floored(years, by: 4) - floored(years, by: 100) + floored(years, by: 400)
+        // From March on, each five months have 153 days.
+        let daysBeforeMonth = (153 * (months - years * 12) + 2) / 5
+        let daysBefore1970 = 719_468
+        let days: Int = years * 365 + leapDays + daysBeforeMonth + day - 1 - daysBefore1970
+        let minutes: Int = (days * 24 + hour) * 60 + minute
+        self.init(secondsSince1970: minutes * 60)
     }
 
     /// Reads `2024-03-31 02:30`. Text after the minute is ignored.
