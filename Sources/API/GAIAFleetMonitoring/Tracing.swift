@@ -3,7 +3,7 @@ import FleetModel
 import FleetObservability
 import FleetTracing
 import Logging
-import Platform
+import PortableC
 import Tracing
 
 #if canImport(FoundationEssentials)

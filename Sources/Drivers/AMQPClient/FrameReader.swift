@@ -1,5 +1,5 @@
 import CRabbitMQ
-import Platform
+import PortableC
 
 /// Converts librabbitmq's decoded frames to ``InboundFrame``. Copies everything that must outlive the frame.
 enum FrameReader {

@@ -1,4 +1,4 @@
-import Platform
+import PortableC
 import SystemThreads
 
 /// Separate threads for librabbitmq. It blocks, and the cooperative pool must not be blocked.

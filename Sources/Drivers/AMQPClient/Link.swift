@@ -1,5 +1,5 @@
 import CRabbitMQ
-import Platform
+import PortableC
 import SystemThreads
 
 /// A connection with its input and output buffers. Only its IO thread uses it.

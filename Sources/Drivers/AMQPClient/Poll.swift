@@ -1,4 +1,4 @@
-import Platform
+import PortableC
 import SystemThreads
 
 /// Waits for a socket and a wakeup. The caller must clear the wakeup, or take the messages of its inbox.

@@ -1,6 +1,6 @@
 import CRabbitMQ
 import Credentials
-import Platform
+import PortableC
 import SystemThreads
 
 /// A librabbitmq connection. Only the thread that opened it uses it. It is closed at the end of its scope.
@@ -331,7 +331,7 @@ struct RabbitConnection: ~Copyable {
         var total = 0
         while !buffer.isEmpty {
             let bytes = buffer.unread
-            let sent = Platform.send(
+            let sent = PortableC.send(
                 descriptor, bytes.baseAddress, bytes.count, Int32(MSG_NOSIGNAL) | Int32(MSG_DONTWAIT))
             if sent > 0 {
                 buffer.consume(sent)

@@ -1,4 +1,4 @@
-import Platform
+import PortableC
 import Synchronization
 import SystemThreads
 

@@ -1,4 +1,4 @@
-internal import Platform
+internal import PortableC
 
 /// An IPv4 or IPv6 address without a port.
 package struct IPAddress: Sendable, Hashable, CustomStringConvertible {

@@ -1,4 +1,4 @@
-internal import Platform
+internal import PortableC
 
 /// The system could not tell whether a name has addresses, for example because no name server answered.
 package struct LookupError: Error, CustomStringConvertible {

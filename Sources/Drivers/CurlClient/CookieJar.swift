@@ -1,5 +1,5 @@
 internal import AddressPolicy
-internal import Platform
+internal import PortableC
 
 /// The cookies that the redirects of one request have set (RFC 6265). It is a part of a ``CurlHop``, so no other request can get them.
 ///

@@ -1,5 +1,5 @@
 package import AddressPolicy
-internal import Platform
+internal import PortableC
 
 /// Limits and settings of a ``CurlMulti``.
 package struct CurlConfiguration: Sendable {

@@ -1,7 +1,7 @@
 internal import AddressPolicy
 internal import CCurl
 internal import HeapModule
-internal import Platform
+internal import PortableC
 internal import SystemThreads
 
 /// The work of the client's thread. It owns every curl handle and all running transfers.

@@ -1,5 +1,5 @@
 internal import CCurl
-internal import Platform
+internal import PortableC
 
 /// The response of the last hop. Any status is a response. Only a missing response is an error.
 package struct CurlResponse: Sendable {

@@ -1,5 +1,5 @@
 internal import CCurl
-internal import Platform
+internal import PortableC
 
 /// A checked URL. It is parsed by libcurl's own parser. Two different parsers always disagree on some string, so a check with
 /// another parser could be bypassed.

@@ -1,6 +1,6 @@
 internal import AddressPolicy
 internal import CCurl
-internal import Platform
+internal import PortableC
 internal import SystemThreads
 
 /// A libcurl handle for one hop, with the data that its callbacks write. Only the client's thread uses it.

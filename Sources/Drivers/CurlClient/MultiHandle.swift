@@ -1,5 +1,5 @@
 internal import CCurl
-internal import Platform
+internal import PortableC
 internal import SystemThreads
 
 /// Owns a CURLM, with its connections, DNS cache and TLS sessions.

@@ -1,4 +1,4 @@
-internal import Platform
+internal import PortableC
 internal import Synchronization
 internal import SystemThreads
 

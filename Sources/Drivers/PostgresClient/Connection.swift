@@ -1,7 +1,7 @@
 import CPostgres
 import DequeModule
 import Logging
-import Platform
+import PortableC
 import SystemThreads
 
 /// One connection in pipeline mode. Only the IO thread uses it.

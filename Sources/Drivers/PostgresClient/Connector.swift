@@ -1,7 +1,7 @@
 import CPostgres
 import Credentials
 import Logging
-import Platform
+import PortableC
 import Synchronization
 import SystemThreads
 

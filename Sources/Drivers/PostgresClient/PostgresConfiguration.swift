@@ -1,6 +1,6 @@
 import CPostgres
 import Credentials
-import Platform
+import PortableC
 import SystemThreads
 
 /// Address of the database, and the time limits.

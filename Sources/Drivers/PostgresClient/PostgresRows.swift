@@ -1,5 +1,5 @@
 import CPostgres
-import Platform
+import PortableC
 
 /// The result of one statement: its rows, and the number of affected rows.
 ///

@@ -1,4 +1,4 @@
-import Platform
+import PortableC
 
 /// A point in time in microseconds, like `timestamptz`. A `timestamp` without time zone is read as UTC.
 ///

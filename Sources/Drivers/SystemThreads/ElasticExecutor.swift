@@ -1,6 +1,6 @@
 import DequeModule
 internal import Dispatch
-import Platform
+import PortableC
 import Synchronization
 
 /// Runs tasks that can compute or block for long, without holding up each other or Swift's own threads.

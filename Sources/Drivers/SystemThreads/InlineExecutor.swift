@@ -1,5 +1,5 @@
 internal import Dispatch
-import Platform
+import PortableC
 
 /// Continues a task on the thread that has started or resumed it, so that no other thread must be woken. That costs more than most
 /// steps between two requests to a server.

@@ -1,4 +1,4 @@
-import Platform
+import PortableC
 import Synchronization
 
 /// Waits for many descriptors at once (`epoll` or `kqueue`).

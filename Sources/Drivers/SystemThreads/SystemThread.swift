@@ -1,5 +1,5 @@
 @_exported import DurationText
-import Platform
+import PortableC
 
 /// # SystemThreads
 ///

@@ -5,7 +5,7 @@ import FleetObservability
 import FleetStore
 import FleetWorker
 import Logging
-import Platform
+import PortableC
 import PostgresClient
 import ServiceLifecycle
 

@@ -1,6 +1,6 @@
 import FleetModel
 import Logging
-import Platform
+import PortableC
 
 #if canImport(FoundationEssentials)
 import FoundationEssentials
@@ -108,7 +108,7 @@ package enum StandardError {
     package static func write(_ line: String) {
         var rest = Array(line.utf8)[...]
         while !rest.isEmpty {
-            let count = rest.withUnsafeBytes { Platform.write(STDERR_FILENO, $0.baseAddress, $0.count) }
+            let count = rest.withUnsafeBytes { PortableC.write(STDERR_FILENO, $0.baseAddress, $0.count) }
             rest = rest.dropFirst(max(0, count))
             if count >= 0 || errno == EINTR { continue }
             // If standard error is broken, there is nowhere to report it.

@@ -1,4 +1,4 @@
-import Platform
+import PortableC
 
 /// The kernel's data about this process, with the same metric names as in Prometheus' client libraries.
 package enum ProcessMetrics {

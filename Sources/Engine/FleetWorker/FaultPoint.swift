@@ -1,4 +1,4 @@
-import Platform
+import PortableC
 
 /// A step at which a worker process kills itself with SIGKILL, so that a test can show how the fleet recovers.
 ///

@@ -4,7 +4,7 @@ import FleetCoordination
 import FleetModel
 import FleetStore
 import Logging
-import Platform
+import PortableC
 import SystemThreads
 
 /// Performs the core's actions, and reports the results to it.

@@ -1,5 +1,5 @@
 import FleetModel
-import Platform
+import PortableC
 import Synchronization
 import SystemThreads
 

@@ -2,7 +2,7 @@ import Hummingbird
 import HummingbirdCore
 import Logging
 import NIOCore
-import Platform
+import PortableC
 import ServiceLifecycle
 import Synchronization
 

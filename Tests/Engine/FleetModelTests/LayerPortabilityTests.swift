@@ -6,7 +6,7 @@ import Testing
 extension LayerTests {
     /// What to do instead, and the texts that need it.
     private static let unportable: [String: [String]] = [
-        "import Platform, or choose with #if canImport(Darwin)": ["import Glibc", "Glibc."],
+        "import PortableC, or choose with #if canImport(Darwin)": ["import Glibc", "Glibc."],
         "import Foundation unless canImport(FoundationEssentials)": [
             "import FoundationEssentials", "FoundationEssentials.",
         ],

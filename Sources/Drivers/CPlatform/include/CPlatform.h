@@ -1,6 +1,6 @@
 // What a client or a worker needs from the system, where Linux and macOS differ. This header is the same for both.
 //
-// Linux.c and Darwin.c have what each system does in its own way. Swift code gets all of this with `import Platform`.
+// Linux.c and Darwin.c have what each system does in its own way. Swift code gets all of this with `import PortableC`.
 #ifndef GAIA_PLATFORM_H
 #define GAIA_PLATFORM_H
 

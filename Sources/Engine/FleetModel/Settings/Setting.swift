@@ -1,4 +1,4 @@
-import Platform
+import PortableC
 
 /// The settings of one part of the fleet, such as a subsystem.
 ///

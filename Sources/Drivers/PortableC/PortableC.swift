@@ -6,7 +6,7 @@
 @_exported import Glibc
 #endif
 
-/// # Platform
+/// # PortableC
 ///
 /// The C library, for the code of clients and workers. That code must also build on macOS, where the library has another name.
 ///
