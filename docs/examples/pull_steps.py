@@ -69,7 +69,7 @@ class Steps:
             raise Failure("step.repeated", f"the step '{name}' was used twice in one attempt; give each step its own name")
         self.used.add(name)
         row = self.rows.get(name, {})
-        if row.get("state") in ("succeeded", "failed", "timed-out", "erased", "removed", "too-large"):
+        if row.get("state") in ("succeeded", "failed", "timed-out", "erased", "removed", "unstorable"):
             return row
         if self.is_replay:
             raise Ending

@@ -191,6 +191,7 @@ components:
               <<: *attempt
               state: {enum: *states}
               output: {description: "If the job succeeded: what its handler returned. Built-in types have a schema TYPE.output."}
+              output_error: {type: string, description: "Instead of `output`: the job succeeded, but its output was not stored, for this reason."}
               details_removed: {const: true, description: "The job succeeded, and retention has removed its output."}
               error: {type: object, required: [kind, code, message], properties: {<<: *error, message: *text}}
     rejection:

@@ -187,7 +187,7 @@ extension JobResult {
         self.init(
             identity: job, type: record["type"]?.string ?? "", state: state,
             attempt: Int(record["attempt"]?.text ?? "") ?? 0, finishedAt: record["finished_at"]?.string ?? "",
-            output: record["output"]?.text, error: state == .succeeded ? nil : record["errors"]?.elements?.last?.text)
+            output: record["output"]?.text, error: record["errors"]?.elements?.last?.text)
         // An output can also be missing because it is hidden.
         if record["details_removed"] == nil { isOutputRemoved = false }
     }

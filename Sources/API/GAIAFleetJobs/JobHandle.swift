@@ -215,6 +215,8 @@ public enum FleetClientError: Error, Sendable, Equatable, CustomStringConvertibl
     case failed(JobIdentity, JobState, code: String, message: String)
     /// The job has succeeded earlier, and retention has removed its output. It does not run again.
     case outputRemoved(JobIdentity)
+    /// The job has succeeded, but its output could not be stored, for example because it is too large. It does not run again.
+    case outputNotStored(JobIdentity, reason: String)
     /// The result did not arrive in time. The job continues.
     case timedOut(JobIdentity)
     /// The result arrived, but it cannot be decoded.
@@ -229,6 +231,7 @@ public enum FleetClientError: Error, Sendable, Equatable, CustomStringConvertibl
                 + (reasons.min { $0.key < $1.key }.map { ". \($0.key): \($0.value)" } ?? "")
         case .rejected(let job, let reason, let message): "\(job) was rejected (\(reason)): \(message)"
         case .failed(let job, let state, let code, let message): "\(job) is \(state.rawValue): \(code): \(message)"
+        case .outputNotStored(let job, let reason): "\(job) has succeeded, but its output was not stored: \(reason)"
         case .outputRemoved(let job):
             "\(job) has succeeded, but retention has removed its output; to run it again, use another key"
         case .timedOut(let job):
@@ -259,6 +262,7 @@ package struct ResultMessage: Sendable {
     package var output: RawJSON {
         get throws {
             let state = JobState(rawValue: outcome)
+            if let reason = data["output_error"]?.string { throw FleetClientError.outputNotStored(identity, reason: reason) }
             if data["details_removed"] != nil { throw FleetClientError.outputRemoved(identity) }
             if state == .succeeded { return data["output"] ?? RawJSON(unchecked: "null") }
             let (code, message) = (data["error"]?["code"]?.string ?? "", data["error"]?["message"]?.string ?? "")

@@ -27,7 +27,7 @@ package struct InMemorySteps: Sendable {
 
         var isFinished: Bool {
             switch answer {
-            case .succeeded, .failed, .timedOut: true
+            case .succeeded, .unstorable, .failed, .timedOut: true
             default: false
             }
         }
@@ -58,6 +58,10 @@ package struct InMemorySteps: Sendable {
     private var resumedBy: Int64?
     /// Whether the script has cancelled the job at one of its steps.
     var isCancelled = false
+    /// Whether the script has let the job's deadline pass.
+    var isOverdue = false
+    /// The time of day at which the job has started, in milliseconds since 1970. The skipped time counts from there.
+    var start = WallClock.milliseconds
 
     package init(
         _ job: Job, isRepeatable: Bool, attemptsMax: Int = RetryPolicy().attemptsMax, crashes: Crashes = .never,
@@ -76,6 +80,7 @@ package struct InMemorySteps: Sendable {
             let state: StepReport.State =
                 switch step.answer {
                 case .succeeded: isUndone(step) ? .undone : .succeeded
+                case .unstorable: isUndone(step) ? .undone : .unstorable
                 case .started, .running: .started
                 case .retrying, .again: .retrying
                 case .failed: .failed
@@ -105,7 +110,7 @@ package struct InMemorySteps: Sendable {
         switch step.answer {
         case .withdrawn, .again, .skipped: return false
         case .waiting: return step.kind != .sleep || step.end.map { $0.at > now } ?? true
-        case .succeeded: return step.undo != nil || !step.isRepeatable
+        case .succeeded, .unstorable: return step.undo != nil || !step.isRepeatable
         default: return step.undo != nil && step.isUncertain
         }
     }
@@ -117,6 +122,7 @@ package struct InMemorySteps: Sendable {
     )
         throws -> StepAnswer
     {
+        let (write, options) = write.limited(to: DefaultLimits.outputBytes, options)
         let endsBody = write.verb == "record" || write.verb == "fail"
         if endsBody { runs[name, default: 0] += 1 }
         guard token == self.token else { return .stale }
@@ -129,7 +135,7 @@ package struct InMemorySteps: Sendable {
             }
             return step.answer
         }
-        if endsBody, takeCancellation(.during, of: name) { return crash() }
+        if endsBody, takeInterruption(.during, of: name) { return crash() }
         var step = steps[name] ?? Step(name: name, kind: write.kind, number: count + 1, answer: .waiting, token: token)
         (step.undo, step.within) = (options.undo ?? step.undo, options.within ?? step.within)
         switch write {
@@ -139,7 +145,9 @@ package struct InMemorySteps: Sendable {
             return .forgotten
         case .record(let output, _):
             if crashes == .beforeEachRecord, runs[name] == 1 { return crash() }
-            (step.answer, step.isInDoubt) = (.succeeded(output: output), false)
+            let reason = options.outputError ?? flaw(inResult: output, step: name)
+            step.answer = reason.map { StepAnswer.unstorable(reason: $0) } ?? .succeeded(output: output)
+            step.isInDoubt = false
         case .start:
             if step.failedBy == token { return step.answer }
             step.isInDoubt = step.isInDoubt || step.answer == .running && step.token != token
@@ -149,6 +157,7 @@ package struct InMemorySteps: Sendable {
             if step.failedBy == token { return step.answer }
             fail(&step, with: failure, options)
         case .sleep(let time): step.end = step.end ?? (now + time, .succeeded(output: "null"))
+        case .sleepUntil(let time): step.end = step.end ?? (.milliseconds(time - start), .succeeded(output: "null"))
         case .signal(let signal, let time):
             if steps[name] == nil { step.end = time.map { (now + $0, .timedOut) } }
             step.signal = signal
@@ -168,7 +177,7 @@ package struct InMemorySteps: Sendable {
         if [.sleep, .signal, .call].contains(step.kind) {
             step.answer = .waiting
             steps[name] = step
-            if takeCancellation(.during, of: name) { return crash() }
+            if takeInterruption(.during, of: name) { return crash() }
             endWait(&step)
         }
         step.awaitedBy = step.answer == .waiting ? token : nil
@@ -179,7 +188,7 @@ package struct InMemorySteps: Sendable {
         } else {
             guard case .fail = write, case .failed = step.answer else { return step.answer }
         }
-        return takeCancellation(.after, of: name) || crashes == .afterEachStep ? crash() : step.answer
+        return takeInterruption(.after, of: name) || crashes == .afterEachStep ? crash() : step.answer
     }
 
     /// As `gaia.failed_step`.
@@ -228,7 +237,7 @@ package struct InMemorySteps: Sendable {
 
     /// Makes a wait that has lost look as if it had never been over. A call that has succeeded has had its effect, so it stays.
     private mutating func reopen(_ name: String) {
-        guard var step = steps[name], step.kind != .call || step.output == nil else { return }
+        guard var step = steps[name], step.kind != .call || !step.answer.isDone else { return }
         if let signal = step.over?.signal { script.insert(signal, at: 0) }
         (step.answer, step.over) = (.waiting, nil)
         steps[name] = step
@@ -240,7 +249,7 @@ package struct InMemorySteps: Sendable {
             guard var step = steps[name], !step.isFinished, step.answer != .started else { continue }
             if step.kind == .call { endWait(&step) }
             (step.isInDoubt, step.awaitedBy) = (step.isUncertain, nil)
-            if step.output == nil { step.answer = .withdrawn }
+            if !step.answer.isDone { step.answer = .withdrawn }
             steps[name] = step
         }
     }
@@ -269,11 +278,22 @@ package struct InMemorySteps: Sendable {
         }.min { ($0.at, $0.index) < ($1.at, $1.index) }
     }
 
+    /// As `gaia.flaw_in_result`.
+    private func flaw(inResult output: String, step name: String) -> String? {
+        let isFavoured = steps[name] != nil || StepUndo.step(undoneBy: name) != nil
+        guard output != "null", bytes + output.utf8.count > StepLimit.totalBytes * (isFavoured ? 2 : 1) else { return nil }
+        return "it exceeds the limit of \(StepLimit.totalBytes) bytes for the results of a job; store them elsewhere, and return references"
+    }
+
     private func flaw(in write: StepWrite, step name: String) -> String? {
-        if let flaw = write.flaw(step: name, outputBytesMax: DefaultLimits.outputBytes) { return flaw }
+        if let flaw = StepLimit.flaw(inName: name) { return flaw }
         var time = Duration.zero
         switch write {
         case .sleep(let span): time = span
+        case .sleepUntil(let end):
+            if steps[name]?.isFinished != true, Duration.milliseconds(end - start) - now > .days(3_660) {
+                return "the step '\(name)' needs a time that is at most 10 years from now"
+            }
         case .signal(let signal, let span):
             if let flaw = StepLimit.flaw(inName: signal) { return flaw }
             time = span ?? .zero
@@ -295,7 +315,7 @@ package struct InMemorySteps: Sendable {
                 nil
             } else if count >= StepLimit.steps {
                 "is one more than the limit of \(StepLimit.steps) steps for a job; go on in a new job"
-            } else if bytes + write.outputBytes > StepLimit.totalBytes {
+            } else if write.verb != "record", bytes > StepLimit.totalBytes {
                 "exceeds the limit of \(StepLimit.totalBytes) bytes for the results of a job; store them elsewhere, and return references"
             } else {
                 nil

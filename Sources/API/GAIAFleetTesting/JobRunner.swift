@@ -1,4 +1,5 @@
 import FleetJobs
+import FoundationEssentials
 @_exported import GAIAFleetJobs
 import Synchronization
 
@@ -23,6 +24,7 @@ public struct JobRunner: Sendable {
     let locks: any JobLocks
     let limits: any JobLimits
     let payloadBytesMax: Int
+    private let startTime: Date?
 
     /// How often a job can wait for a limit, and how long each time.
     private static let limitWaitsMax = 100
@@ -36,10 +38,12 @@ public struct JobRunner: Sendable {
     ///   - locks: the locks that handlers take.
     ///   - limits: the limits that handlers use. The default limits nothing.
     ///   - payloadBytesMax: your fleet's `limits.payload_bytes`. It also applies to children, and to a ``JobRecorder`` with this runner.
+    ///   - startTime: when each job starts, for `sleep(_:until:)`. The default is the real time. `Date()` does not include skipped time.
     public init(
         _ definitions: [JobDefinition], timeout: Duration? = nil, locks: any JobLocks = InMemoryLocks(),
-        limits: any JobLimits = InMemoryLimits(), payloadBytesMax: Int = 1 << 20
+        limits: any JobLimits = InMemoryLimits(), payloadBytesMax: Int = 1 << 20, startTime: Date? = nil
     ) {
+        self.startTime = startTime
         self.payloadBytesMax = payloadBytesMax
         (self.definitions, self.timeout, self.locks, self.limits) = (definitions, timeout, locks, limits)
     }
@@ -52,8 +56,8 @@ public struct JobRunner: Sendable {
     ///   - options: as for `send`. The delay is skipped, and `upstream` must have the result of each job in `after`.
     ///   - upstream: the results that the handler can read with `context.upstream`, `forEachUpstream` and `upstreamFailures`.
     ///   - crashes: where its worker crashes.
-    ///   - script: its signals, the answers to its calls, its cancellation, and decisions about indeterminate steps. Any other call
-    ///     runs its child, to its end, even if the job stops waiting for it earlier.
+    ///   - script: its signals, the answers to its calls, its cancellation or deadline, and decisions about indeterminate steps.
+    ///     Any other call runs its child, to its end, even if the job stops waiting for it earlier.
     /// - Throws: `FleetClientError` if a client would not send the job, or a worker would reject it; `CancellationError`. `LimitError` if
     ///   the job would wait for a limit for more than five seconds, or a hundred times.
     public func run<Parameters: JobParameters>(
@@ -86,7 +90,7 @@ public struct JobRunner: Sendable {
 
     func run(
         _ job: Job, _ workflows: RecordedWorkflows, crashes: Crashes = .never, script: [ScriptEntry] = [],
-        callers: [Job] = []
+        callers: [Job] = [], start: Int64? = nil
     ) async throws -> Course {
         let (definition, prepared) = try prepare(job)
         let policy = definition.retry.applied(to: job, ageMax: RetryPolicy.ageDefault)
@@ -98,6 +102,12 @@ public struct JobRunner: Sendable {
             InMemorySteps(
                 job, isRepeatable: prepared.isRepeatable, attemptsMax: attemptsMax, crashes: crashes, script: script,
                 callers: callers))
+        if let start = start ?? startTime.flatMap({ WallClock.milliseconds(at: $0) }) {
+            memory.value.withLock { $0.start = start }
+        }
+        let interrupter = Interrupter()
+        let moments = interrupter.start(script)
+        defer { for moment in moments { moment.cancel() } }
         var ledger: InMemorySteps { memory.value.withLock { $0 } }
         // A fixed seed gives the same jitter in each run of a test.
         var random = SplitMix64(seed: 1)
@@ -106,7 +116,7 @@ public struct JobRunner: Sendable {
         var remaining: Duration? { windDown == nil ? job.deadline.map { $0 - worked - ledger.now } : nil }
         var untilCancel: Duration? { windDown == nil ? ledger.cancelTime.map { max($0 - ledger.now, .zero) } : nil }
         func skip(_ time: Duration) {
-            let time = min(time, untilCancel ?? time)
+            let time = min(time, untilCancel ?? time, max(remaining ?? time, .zero))
             memory.value.withLock { $0.now += time }
         }
         func settle(_ outcome: Outcome) -> Settlement {
@@ -125,7 +135,13 @@ public struct JobRunner: Sendable {
         // This ends, because each round uses an attempt or an entry of the script, makes the job older, gets further in its
         // steps, or counts as a wait for a limit.
         attempts: for token in Int64(1)... {
+            if let reason = interrupter.reason {
+                memory.value.withLock { if reason == .deadline { $0.isOverdue = true } else { $0.isCancelled = true } }
+            }
             if untilCancel == .zero, hasWoundDown(.cancelled) { break }
+            // The deadline starts with the first attempt. If it passes in a pause, no further attempt begins.
+            let hasRunOut = token > 1 && remaining.map { $0 <= .zero } == true
+            if windDown == nil, ledger.isOverdue || hasRunOut, hasWoundDown(.overdue) { break }
             memory.value.withLock { $0.token = token }
             let steps = AttemptLedger.steps(in: memory, token: token, undoReason: windDown?.reason)
             let log = Shared(AttemptLog())
@@ -137,7 +153,7 @@ public struct JobRunner: Sendable {
                 report: { report in progress.value.withLock { $0.append(report) } },
                 withLog: { change in log.value.withLock { change(&$0) } })
             let began = ContinuousClock.now
-            var outcome = try await call(prepared, context, steps, timeout: timeout, remaining: remaining)
+            var outcome = try await call(prepared, context, steps, timeout: timeout, remaining: remaining, interrupter: windDown == nil ? interrupter : nil)
             let took = ContinuousClock.now - began
             worked += took
             logs.append(log.value.withLock { $0.unwritten })
@@ -150,8 +166,8 @@ public struct JobRunner: Sendable {
             let settlement = settle(outcome)
             if !hasEndedStep { age += took }
             if [.succeeded, .discarded, .cancelled].contains(settlement.state) {
-                let isLate = settlement.failure?.code == "deadline"
-                if windDown != nil || isLate || settlement.state == .discarded && ledger.undoesAfterFailure {
+                let isStopped = settlement.failure?.code == "deadline" || settlement.state == .cancelled
+                if windDown != nil || isStopped || settlement.state == .discarded && ledger.undoesAfterFailure {
                     if hasWoundDown(windDown ?? WindDown(settlement), hasReplayed: windDown != nil) { break }
                     continue
                 }
@@ -169,9 +185,7 @@ public struct JobRunner: Sendable {
                 let pause = [ledger.due.map { $0 - ledger.now }, untilCancel].compactMap(\.self).min()
                 if let remaining, pause ?? remaining >= remaining {
                     skip(max(remaining, .zero))
-                    if hasWoundDown(WindDown(settle(Outcome.suspended.after(.deadline, timeout: timeout)))) {
-                        break attempts
-                    }
+                    if hasWoundDown(.overdue) { break attempts }
                     continue
                 }
                 guard let pause else { break attempts }
@@ -180,7 +194,7 @@ public struct JobRunner: Sendable {
             case .awaitLimit(let wait):
                 try await Self.awaitLimit(wait, count: settlements.count { $0.state == .queued })
             case .markIndeterminate: if !memory.value.withLock({ $0.resolve() }) { break attempts }
-            case .succeed, .discard, .cancel: break attempts
+            case .succeed, .succeedWithoutOutput, .discard, .cancel: break attempts
             case .handBack: break
             }
         }
@@ -188,7 +202,7 @@ public struct JobRunner: Sendable {
         let output: String? = if case .succeed(let text) = last { text } else { nil }
         let result = JobResult(
             identity: job.identity, type: job.type.name, state: last.state, attempt: attempt, finishedAt: "",
-            output: output, error: last.failure?.document(attempt: attempt, worker: "test"))
+            output: output, error: last.errorDocument(attempt: attempt, worker: "test"))
         return Course(
             attempts: settlements, progress: progress.value.withLock { $0 }, logs: logs, steps: ledger, result: result)
     }
@@ -223,10 +237,11 @@ public struct JobRunner: Sendable {
             if call.answer == nil {
                 let child = try await run(
                     call.child, RecordedWorkflows(upstream: [], payloadBytesMax: payloadBytesMax),
-                    callers: ledger.callers + [ledger.job])
+                    callers: ledger.callers + [ledger.job], start: ledger.start + ledger.now.milliseconds)
                 end.after = child.steps.now
                 switch child.attempts.last {
                 case .succeed(let output): end.answer = .succeeded(output: output)
+                case .succeedWithoutOutput(let reason): end.answer = .unstorable(reason: reason)
                 case .discard(let failure): end.answer = try .child(.discarded, failure)
                 default: break
                 }
@@ -257,7 +272,7 @@ public struct JobRunner: Sendable {
     /// - Parameter remaining: the time until the job's deadline.
     func call(
         _ job: JobDefinition.Prepared, _ context: JobContext, _ steps: AttemptSteps, timeout: Duration,
-        remaining: Duration?
+        remaining: Duration?, interrupter: Interrupter? = nil
     ) async throws -> Outcome {
         let (outcome, ended) = (Shared<Outcome?>(nil), HandlerEnd())
         // Not a child task, because a handler that never ends must not hang the test.
@@ -272,6 +287,12 @@ public struct JobRunner: Sendable {
             outcome.value.withLock { $0 = end }
             ended.notify()
         }
+        let scripted = Shared<Interruption?>(nil)
+        interrupter?.listen { reason in
+            scripted.value.withLock { $0 = reason }
+            steps.afterGrace(atMost: Interruption.stepGrace) { handler.cancel() }
+        }
+        defer { interrupter?.listen(nil) }
         // A worker starts a handler even after the deadline, and cancels it at its next check.
         let limit = min(timeout, remaining.map { max($0, Interruption.sweep) } ?? timeout)
         var interruption: Interruption?
@@ -285,7 +306,7 @@ public struct JobRunner: Sendable {
             throw FleetClientError.invalid(
                 "the handler of \(context.type) ignores its cancellation; in the fleet, its job would stay running")
         }
-        return steps.end(end, after: interruption, timeout: timeout)
+        return steps.end(end, after: scripted.value.withLock { $0 } ?? interruption, timeout: timeout)
     }
 }
 

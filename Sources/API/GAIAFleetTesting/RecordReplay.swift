@@ -96,7 +96,8 @@ private struct JobRecord {
         case "waiting": .waiting
         case "again": .again
         case "skipped": .skipped
-        case "erased", "too-large", "removed": .invalid(step["error"]?["message"]?.string ?? "its result is gone")
+        case "unstorable": .unstorable(reason: step["error"]?["cause"]?["message"]?.string ?? "")
+        case "erased", "removed": .invalid(step["error"]?["message"]?.string ?? "its result is gone")
         default: nil
         }
     }

@@ -10,7 +10,8 @@ public enum Crashes: Sendable {
     case beforeEachRecord
 }
 
-/// What the world outside does for a job in a ``JobRunner``: it sends signals, answers calls, cancels the job, and resolves steps.
+/// What the world outside does for a job in a ``JobRunner``: it sends signals, answers calls, cancels the job, lets its deadline
+/// pass, and resolves steps.
 public struct ScriptEntry: Sendable {
     enum Content {
         case signal(payload: String, after: Duration)
@@ -20,6 +21,8 @@ public struct ScriptEntry: Sendable {
         case resolution(output: String?)
         case cancel(after: Duration)
         case cancelAtStep(Moment)
+        case deadlineAtStep(Moment)
+        case interruption(Interruption, when: @Sendable () async -> Void)
         case giveUp
     }
 
@@ -91,6 +94,30 @@ public struct ScriptEntry: Sendable {
         ScriptEntry(name: step, content: .cancelAtStep(.during))
     }
 
+    /// Cancels the job when `moment` returns. If its handler runs then, its task is cancelled, as in a worker. So this also tests a
+    /// handler without steps. For example, let a fake service say that the handler has called it, and then wait for the cancellation.
+    ///
+    /// - Parameter moment: runs in a task of its own, from the start of the job. That task is cancelled when the job has ended.
+    public static func cancel(when moment: @escaping @Sendable () async -> Void) -> ScriptEntry {
+        ScriptEntry(name: "", content: .interruption(.cancelled(WindDown.cancelled.reason), when: moment))
+    }
+
+    /// Lets the job's deadline pass as soon as this step or wait has ended. The job undoes its steps, and is discarded with the code
+    /// `deadline`. To let it pass after some skipped time instead, set `JobOptions.deadline`.
+    public static func passDeadline(after step: String) -> ScriptEntry {
+        ScriptEntry(name: step, content: .deadlineAtStep(.after))
+    }
+
+    /// Lets the job's deadline pass at the moment of ``cancel(during:)``.
+    public static func passDeadline(during step: String) -> ScriptEntry {
+        ScriptEntry(name: step, content: .deadlineAtStep(.during))
+    }
+
+    /// Lets the job's deadline pass when `moment` returns, as in ``cancel(when:)``.
+    public static func passDeadline(when moment: @escaping @Sendable () async -> Void) -> ScriptEntry {
+        ScriptEntry(name: "", content: .interruption(.deadline, when: moment))
+    }
+
     /// If the job fails for good, gives it up, so that its undos run.
     public static let giveUp = ScriptEntry(name: "", content: .giveUp)
 
@@ -117,6 +144,8 @@ public struct StepReport: Sendable, Equatable {
         case waiting
         /// It has a result.
         case succeeded
+        /// It has had its effect, but its result could not be stored.
+        case unstorable
         /// It has a result, and its undo has succeeded too.
         case undone
         /// Its child or its body has failed for good.

@@ -3,12 +3,15 @@ import FleetJobs
 // How a job with steps ends in a `JobRunner`: what cancels it, and what its undos mean for its last state.
 
 extension InMemorySteps {
-    /// Whether the script cancels the job at this moment of this step.
-    mutating func takeCancellation(_ moment: ScriptEntry.Moment, of step: String) -> Bool {
+    /// Whether the script cancels the job, or lets its deadline pass, at this moment of this step.
+    mutating func takeInterruption(_ moment: ScriptEntry.Moment, of step: String) -> Bool {
         for (index, entry) in zip(script.indices, script) where ExactText(entry.name) == ExactText(step) {
-            guard case .cancelAtStep(moment) = entry.content else { continue }
+            switch entry.content {
+            case .cancelAtStep(moment): isCancelled = true
+            case .deadlineAtStep(moment): isOverdue = true
+            default: continue
+            }
             script.remove(at: index)
-            isCancelled = true
             return true
         }
         return false
@@ -25,10 +28,10 @@ extension InMemorySteps {
             || script.contains { if case .giveUp = $0.content { true } else { false } }
     }
 
-    func isUndone(_ step: Step) -> Bool { steps[StepUndo.prefix + step.name]?.output != nil }
+    func isUndone(_ step: Step) -> Bool { steps[StepUndo.prefix + step.name]?.answer.isDone == true }
 
     /// The newest step whose undo has not succeeded.
-    var outstandingUndo: String? { ordered.last { $0.undo != nil && $0.output != nil && !isUndone($0) }?.name }
+    var outstandingUndo: String? { ordered.last { $0.undo != nil && $0.answer.isDone && !isUndone($0) }?.name }
 
     /// Why a job that has wound down as far as it can needs an operator. Its step is the one to resolve.
     var obstacle: JobFailure? {
@@ -38,7 +41,7 @@ extension InMemorySteps {
         if let name = outstandingUndo {
             guard case .failed(let error) = steps[StepUndo.prefix + name]?.answer else {
                 let first: String =
-                    ordered.first(where: { $0.undo != nil && $0.output != nil && !isUndone($0) })?.name ?? name
+                    ordered.first(where: { $0.undo != nil && $0.answer.isDone && !isUndone($0) })?.name ?? name
                 return failure("undo.missed", first, "the replay has not run the undo of the step '\(first)'")
             }
             return failure("undo.failed", StepUndo.prefix + name, "the undo of the step '\(name)' has failed: \(error)")
@@ -56,6 +59,8 @@ struct WindDown {
     let reason: String
 
     static let cancelled = WindDown(.cancel(JobCancellation(reason: "the script has cancelled it").failure))
+
+    static let overdue = WindDown(.discard(Interruption.deadlineFailure))
 
     init(_ endsAs: Settlement) { (self.endsAs, reason) = (endsAs, endsAs.failure?.message ?? "") }
 

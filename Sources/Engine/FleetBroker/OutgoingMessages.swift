@@ -120,7 +120,7 @@ extension Settlement {
     ) -> [AMQPMessage] {
         let (kind, delay, forSubject): (JobEvent?, Duration?, SubjectEvent?) =
             switch self {
-            case .succeed: (nil, nil, .done)
+            case .succeed, .succeedWithoutOutput: (nil, nil, .done)
             case .retry(_, let delay, _): (.retrying, delay, .retried)
             case .snooze(let delay): (.snoozed, delay, nil)
             case .suspend: (.suspended, nil, nil)

@@ -5,6 +5,7 @@ package enum MetricCatalogue {
         // Jobs in a worker.
         "gaia_jobs_total":
             "Attempts that ended, by type and outcome. The leader adds the jobs that are stopped in a wait.",
+        "gaia_outputs_unstorable_total": "Jobs that have succeeded, but whose outputs could not be stored.",
         "gaia_job_stage_seconds":
             "Time of a job per stage: queued (in the broker), claim (until claimed), run, settle (until acknowledged).",
         "gaia_worker_batch_jobs":

@@ -14,6 +14,17 @@ package final class HandlerTask: Sendable {
     /// The server that has the jobs which the handler has enqueued. Nil until the handler ends, and if there are none.
     let enqueuedOn = Mutex<String?>(nil)
     let log = Mutex(AttemptLog())
+    /// The handler's last report, and whether ``takeProgress()`` has not returned it yet.
+    private let progress = Mutex((last: JobProgress?.none, isNew: false))
+
+    func note(_ report: JobProgress) { progress.withLock { $0 = (report, true) } }
+
+    var lastProgress: JobProgress? { progress.withLock { $0.last } }
+
+    /// The last report, if it has come since the last call.
+    func takeProgress() -> JobProgress? {
+        progress.withLock { state in exchange(&state.isNew, with: false) ? state.last : nil }
+    }
 
     func set(_ task: Task<Void, Never>) {
         let isCancelled = state.withLock { state in

@@ -29,7 +29,7 @@ package final class JobMetrics: Sendable {
         init(_ settlement: Settlement) {
             self =
                 switch settlement {
-                case .succeed: .succeeded
+                case .succeed, .succeedWithoutOutput: .succeeded
                 case .retry: .retried
                 case .snooze: .snoozed
                 case .suspend: .suspended
@@ -112,6 +112,10 @@ package final class JobMetrics: Sendable {
     /// Counts an attempt that the leader has ended in place of its worker.
     package static func count(_ settlement: Settlement, of type: JobType, in factory: any MetricsFactory) {
         outcomes(labels(type), factory)[Outcome(settlement)]?.increment()
+    }
+
+    func countUnstorableOutput(of subsystem: String) {
+        Counter(label: "gaia_outputs_unstorable_total", dimensions: [("subsystem", subsystem)], factory: factory).increment()
     }
 
     func of(_ type: JobType) -> OfType {

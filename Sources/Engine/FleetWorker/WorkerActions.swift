@@ -147,7 +147,7 @@ extension Worker {
             revisions: ownership.revisions,
             locks: AttemptLocks(client: locks, claimant: claimant), limits: limits, workflows: enqueued,
             steps: steps(of: run, enqueued, on: watch), senderCheck: senderCheck,
-            confirm: { try await self.confirm(claimant) }, report: { self.feed(.progressed(run, $0)) },
+            confirm: { try await self.confirm(claimant) }, report: { run.handler.note($0) },
             withLog: { change in run.handler.log.withLock { change(&$0) } })
         do {
             let output = try await AttemptTrace.within(trace, context) { try await arrival.run(context) }
@@ -155,6 +155,7 @@ extension Worker {
             return Outcome(output: output, bytesMax: configuration.outputBytesMax)
         } catch {
             let outcome = Outcome(error: error, of: arrival.run)
+            if outcome.isSuccess, enqueued.server != nil { await confirm(enqueued, of: run) }
             guard case .failed(let failure) = outcome, [.permanent, .transient].contains(failure.kind),
                 arrival.run.isRepeatable,
                 await roots?.findsReplacedRoot(of: arrival) == true

@@ -256,7 +256,12 @@ extension Worker {
         if !logging.isEmpty { await writeLogs(of: Array(logging), haveEnded: true) }
         var completions = settledRuns.map(\.completion)
         let canChange = completions.contains(where: \.isConditional)
-        let answers = try await batchStore.complete(deciding: &completions, worker: configuration.name)
+        let reports: [(claim: ClaimID, progress: JobProgress)] = settledRuns.compactMap { settled in
+            guard let progress = settled.run.handler.lastProgress else { return nil }
+            return (ClaimID(settled.run.identity, token: settled.run.ownership.token), progress)
+        }
+        let answers = try await batchStore.complete(
+            deciding: &completions, worker: configuration.name, then: FleetStore.notingLast(reports))
         let written =
             !canChange
             ? settledRuns
@@ -301,6 +306,11 @@ extension Worker {
             if settled.settlement.state.isFinal, settled.ended - run.startedAt >= notedAfter {
                 publication.bestEffort.append(longJobNote(run, settled.settlement.state))
             }
+            // A job that goes on later, for example after a wait, has no result that would tell subscribers how far it is.
+            if !settled.settlement.state.isFinal, let progress = run.handler.takeProgress() {
+                let event = run.arrival.job.event(.progress, attempt: run.ownership.attempt, details: progress.document)
+                publication.bestEffort.insert(event, at: 0)
+            }
             publication.setTraceparent(trace(run)?.sending ?? run.arrival.job.traceparent)
             return CompletionResult(run, publication)
         }
@@ -316,6 +326,11 @@ extension Worker {
         let later = isDeferred ? "; the job ends after its children and undos" : ""
         switch settlement {
         case .succeed: counters.count(.succeeded)
+        case .succeedWithoutOutput:
+            counters.count(.succeeded)
+            jobMetrics.countUnstorableOutput(of: identity.subsystem)
+            logger.warning(
+                "succeeded: \(identity), but its output cannot be stored; gaia job show says why", metadata: metadata())
         case .retry(let failure, let delay, _):
             counters.count(.retried)
             guard let leftOut = retryLines.withLock({ $0.take(at: .now) }) else { return }

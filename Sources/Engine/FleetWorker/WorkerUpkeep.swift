@@ -180,7 +180,9 @@ extension Worker {
 
     func reportProgress() async {
         await every(Self.progressInterval) {
-            let progress = state.withLock { $0.core?.running.takeProgress() ?? [] }
+            let progress: [(run: Run, progress: JobProgress)] = activeRuns.compactMap { run in
+                run.handler.takeProgress().map { (run: run, progress: $0) }
+            }
             if progress.isEmpty { return }
             do {
                 try await store.note(progress.map { ($0.run.identity, $0.run.ownership.token, $0.progress) })

@@ -177,7 +177,9 @@ final class PullAPI: WebPart {
     private func outcome(_ verb: PullVerb, of claim: ClaimID, _ job: DocumentFields, _ call: HTTPCall) throws -> Outcome
     {
         switch verb {
-        case .complete: .succeeded(output: try output(of: claim, job))
+        case .complete:
+            try job.outputError().map { Outcome.succeededWithoutOutput($0) }
+                ?? Outcome(output: job.json("output")?.text ?? "null", bytesMax: configuration.outputBytesMax)
         case .fail: try handlers.limitOutcome(of: claim, job, call.caller) ?? .failed(job.failure())
         case .snooze:
             try handlers.limitOutcome(of: claim, job, call.caller)
@@ -270,11 +272,12 @@ final class PullAPI: WebPart {
         }
         if next == nil, call.wait != nil { throw Problem.badRequest("'wait' needs the member 'claim' in the body") }
         let shared = next.flatMap { claims.isOnlyBuiltIn($0.caller.credential) ? nil : $0 }
+        try await storeProgress(of: jobs, caller)
         let unstored = try await storeLogs(of: jobs, caller, call)
         let (answers, first) =
             ended.isEmpty ? ([], nil) : try await outcomes.end(PullReport(verb, ended, by: caller), next: shared)
         let receipts = zip(ended, answers).map {
-            Receipt(claim: $0.claim, state: $1.state, hasLogFailed: unstored.contains($0.claim))
+            Receipt(claim: $0.claim, state: $1.state, outputError: $1.outputError, hasLogFailed: unstored.contains($0.claim))
         }
         guard let next else {
             claims.noteEnd(by: caller)
@@ -313,14 +316,25 @@ final class PullAPI: WebPart {
         return []
     }
 
-    private func output(of claim: ClaimID, _ job: DocumentFields) throws -> String {
-        let (output, limit) = (job.json("output")?.text ?? "null", configuration.outputBytesMax)
-        guard output.utf8.count <= limit else {
-            throw Problem.tooLarge(
-                "the output of \(claim.identity) has \(output.utf8.count) bytes, at most \(limit) are stored "
-                    + "(limits.output_bytes); nothing was written: send a smaller output, or fail the job")
+    /// Stores and publishes the progress that comes with outcomes. If the database fails, the outcomes still count.
+    private func storeProgress(of jobs: [(claim: ClaimID, fields: DocumentFields)], _ caller: PullCaller) async throws {
+        var reports: [(claim: ClaimID, fraction: Double?, note: String?)] = []
+        for (claim, job) in jobs {
+            guard let json = job.json("progress") else { continue }
+            let report = try DocumentFields(json, of: "'progress'", known: JSONSchema.lastProgress.memberNames)
+            reports.append((claim, try report.fraction(), try report.note("note")))
         }
-        return output
+        if reports.isEmpty { return }
+        do {
+            for case (let attempt, let progress)? in try await store.extend(reports, by: caller) {
+                intake.worker?.announce(progress: progress, of: attempt.job, attempt: attempt.ownership.attempt)
+            }
+        } catch is PullRefusal {
+            // The rest of the request gets this refusal too, unless it repeats an outcome.
+        } catch {
+            let cause = (error as? PostgresError)?.message ?? "\(error)"
+            logger.warning("the last progress of \(reports.count) jobs was not stored: \(cause)")
+        }
     }
 
     /// What a request did to one job.
@@ -329,6 +343,7 @@ final class PullAPI: WebPart {
         /// Nil if the claim is stale.
         let state: JobState?
         var cancelReason: String?
+        var outputError: String?
         let hasLogFailed: Bool
 
         var document: String {
@@ -336,6 +351,7 @@ final class PullAPI: WebPart {
                 json.member("id", claim.identity.description)
                 json.member("state", state?.rawValue ?? "stale")
                 if let cancelReason { json.member("cancel", cancelReason) }
+                if let outputError { json.member("output_error", outputError) }
                 if hasLogFailed { json.member("log_failed", json: "true") }
             }.text
         }

@@ -155,6 +155,13 @@ extension DocumentFields {
         return LogWrite(log, of: claim, continues: offset == nil, times: times)
     }
 
+    /// The member `output_error`, with which a worker says that it cannot send what its handler or a step has returned.
+    func outputError() throws -> UnstorableOutput? {
+        guard let reason = try note("output_error") else { return nil }
+        guard json("output") == nil else { throw InvalidJobDocument("give either 'output' or 'output_error'") }
+        return UnstorableOutput(reason)
+    }
+
     /// A job in `fail`.
     func failure() throws -> JobFailure {
         let kinds: [JobFailure.Kind] = [

@@ -83,6 +83,13 @@ final class PullOutcomes: Sendable {
             return Answer(receipts: receipts, unsettled: await publish([(receipts, report)])[0])
         } catch  where DatabaseFault.isLock(error) || DatabaseFault.refusal(error) != nil {
             guard report.outcomes.count > 1 else {
+                let only = report.outcomes[0]
+                if case .succeeded = only.outcome, DatabaseFault.isData(error) {
+                    let flaw = UnstorableOutput(refusal: DatabaseFault.refusal(error) ?? "\(error)")
+                    let bare = PulledOutcome(
+                        only.claim, .succeededWithoutOutput(flaw), note: only.note, enqueuedOn: only.enqueuedOn)
+                    return try await endAlone((PullReport(report.verb, [bare], by: report.caller), nil))
+                }
                 intake.worker?.noteHeldUp(report.outcomes[0].claim.identity, refusal: DatabaseFault.refusal(error))
                 throw error
             }

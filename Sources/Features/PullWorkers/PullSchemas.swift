@@ -129,10 +129,19 @@ extension JSONSchema {
             "True if the job may have crashed a process of the worker. All later claims have it in `progress`, until a retry by an operator."
         ),
     ]).acceptingNull
-    static let completedJob = JSONSchema.claimed.adding(optional: [
-        "output": .any("Any JSON, at most `limits.output_bytes`."), "enqueued_on": .enqueuedOn,
+    static let lastProgress = JSONSchema.body(
+        "The handler's last report, if you have not sent it yet.",
+        optional: ["fraction": .number(in: 0...1), "note": .note])
+    /// What each job in a request that ends its attempt has.
+    private static let endedJob = JSONSchema.claimed.adding(optional: ["progress": .lastProgress])
+    static let returnedValue = JSONSchema.any(
+        "Any JSON. If it exceeds `limits.output_bytes`, the work counts as done, but the value is not stored.")
+    static let outputError = JSONSchema.string(
+        "Instead of `output`: why you cannot send the value. The work counts as done, and whoever reads the value gets this reason.")
+    static let completedJob = JSONSchema.endedJob.adding(optional: [
+        "output": .returnedValue, "output_error": .outputError, "enqueued_on": .enqueuedOn,
     ]).acceptingNull
-    static let failedJob = JSONSchema.claimed.adding(
+    static let failedJob = JSONSchema.endedJob.adding(
         required: ["message": .string()],
         optional: [
             "code": .string("A short, stable code to group failures by. It is cut to 200 characters."),
@@ -144,13 +153,13 @@ extension JSONSchema {
             "step": .string("The name of the step or wait, if this is its error."),
         ]
     ).acceptingNull
-    static let snoozedJob = JSONSchema.claimed.adding(optional: [
+    static let snoozedJob = JSONSchema.endedJob.adding(optional: [
         "limit": .usedLimit, "units": .units,
         "for_ms": .integer(
             "Give this or `limit`. The pause is at least a second and a tenth of the job's age, and at most a day.",
             in: PullLimit.milliseconds), "note": .note,
     ]).acceptingNull
-    static let releasedJob = JSONSchema.claimed.adding(optional: ["note": .note]).acceptingNull
+    static let releasedJob = JSONSchema.endedJob.adding(optional: ["note": .note]).acceptingNull
 
     static let completeRequest = request(about: .completedJob, canClaim: true).named("CompleteRequest")
     static let failRequest = request(about: .failedJob, canClaim: true).named("FailRequest")
@@ -199,7 +208,7 @@ extension JSONSchema {
         required: [
             "state": .choice([
                 "running", "started", "retrying", "waiting", "succeeded", "failed", "timed-out", "withdrawn", "again",
-                "skipped", "forgotten", "erased", "too-large", "removed",
+                "skipped", "forgotten", "erased", "unstorable", "removed",
             ]), "kind": .choice(["step", "sleep", "signal", "call", "all", "first"]),
         ],
         optional: [
@@ -213,7 +222,7 @@ extension JSONSchema {
                 "If it has succeeded: its result, the payload of the signal, or the output of the child. A group has `branch` in it."
             ),
             "error": .object(
-                "If it has failed. `code` is `signal.timed-out`, `call.failed` or `step.invalid`. After the action `fail`, it is what you sent.",
+                "If it has failed. `code` is `signal.timed-out`, `call.failed`, `step.unstorable` or `step.invalid`. After the action `fail`, it is what you sent.",
                 required: ["code": .string(), "message": .string()],
                 optional: ["cause": .any("The child's error and `state`."), "kind": .string()]),
             "job": .jobID.described("The child of a call."),
@@ -258,6 +267,7 @@ extension JSONSchema {
                     required: ["id": .jobID],
                     optional: [
                         "state": .string(), "output": .any(),
+                        "output_error": .string("It has succeeded, but its output was not stored, for this reason."),
                         "details_removed": .boolean("Retention has removed its output."),
                         "error": .object(required: ["code": .string(), "message": .string()]),
                     ]))
@@ -312,6 +322,7 @@ struct PullSchemas: Sendable {
                         optional: [
                             "log_failed": .boolean(
                                 "The database did not take the lines of `log`. The rest was written."),
+                            "output_error": .string("The job has succeeded, but its output was not stored, for this reason."),
                             "cancel": .string("Only for progress: why somebody cancelled the job."),
                         ]))
             ], optional: ["claim": claim.described("Only if the request had a claim.")]

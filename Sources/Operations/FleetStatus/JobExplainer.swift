@@ -54,13 +54,18 @@ package struct JobExplainer: Sendable {
     {
         let (cause, sentence) = try await verdict(record, job)
         let removal = record.areDetailsRemoved ? "Retention has removed its payload, output, steps and log." : ""
+        var progress = ""
+        if job.state == .scheduled || job.state == .retrying, let fraction = job.progressFraction {
+            let note = job.progressNote.flatMap(level.shown).map { " (\($0))" } ?? ""
+            progress = "Its last progress was \(Format.percent(Double(fraction) ?? 0))\(note)."
+        }
         let hasStopped = ["discarded", "cancelled", "indeterminate"].contains(cause)
         let next = try await hasStopped ? advice.text(for: record.identity) : ""
         let all = timeline(record, job) + (listsSteps ? events(of: record) : [])
         return JobExplanation(
             job: "\(record.identity)", cause: cause,
             sentence: Self.joined([
-                sentence, job.state.isFinal ? undone(record) : "", next, removal, blockedGroup(record.identity, job),
+                sentence, progress, job.state.isFinal ? undone(record) : "", next, removal, blockedGroup(record.identity, job),
             ]),
             timeline: all.sorted { $0.at < $1.at })
     }
@@ -74,7 +79,8 @@ package struct JobExplainer: Sendable {
         }
         switch job.state {
         case .succeeded:
-            return ("succeeded", "It succeeded\(by(job)) in attempt \(job.attempt).")
+            let lack = record.outputError.map { " Its output was not stored: \(shown($0))." } ?? ""
+            return ("succeeded", "It succeeded\(by(job)) in attempt \(job.attempt).\(lack)")
         case .discarded where job.attempt == 0 && errors(record).last?["code"]?.string == "expired":
             return ("discarded", "It expired before a worker started it.")
         case .discarded where job.claimedAt == nil:

@@ -79,7 +79,12 @@ package struct RetryAdvice: Sendable {
 
     private func retryText(for job: JobIdentity, _ stopped: StoppedJob, as it: String) async throws -> String {
         if let step = try await stepToResolveAgain(of: job) {
-            let cause = "The handler cannot read the result with which the step '\(step)' was resolved."
+            let record = try await store.job(job.key, subsystem: job.subsystem, for: .trusted).first
+            let isUnstorable = record.flatMap { RawJSON(unchecked: $0.errors).elements?.last?["code"]?.string } == "step.unstorable"
+            let cause =
+                isUnstorable
+                ? "The step '\(step)' is done, but its result was not stored. A plain retry fails in the same way."
+                : "The handler cannot read the result with which the step '\(step)' was resolved."
             guard namesCommands else { return "\(cause) Enter a valid one on the job's page." }
             let resolve = "\(shell: "gaia job resolve \(job) --step \(step) --as succeeded --output JSON")"
             return "\(cause) Give a valid one: \(resolve)"
@@ -139,17 +144,19 @@ package struct RetryAdvice: Sendable {
         return JobExplainer.joined(["\(start), because \(Self.cause(reason, other: stopped.other)).", next])
     }
 
-    /// The step that a person has resolved with a result that its handler cannot decode. A retry would fail in the same way.
-    /// Nil if there is none, or if the job cannot run again.
+    /// The step that a person has resolved with a result that its handler cannot decode, or whose result was not stored. A retry would
+    /// fail in the same way. Nil if there is none, or if the job cannot run again.
     package func stepToResolveAgain(of job: JobIdentity) async throws -> String? {
         let listed = try await store.discardedJobs(
             .job(key: job.key, subsystem: job.subsystem), atMost: 1, withPayloads: false)
-        guard listed.first?.code == "step.undecodable",
+        guard let code = listed.first?.code, code == "step.undecodable" || code == "step.unstorable",
             let stopped = try await store.stoppedJob(job), stopped.objection == nil,
             let record = try await store.job(job.key, subsystem: job.subsystem, for: .trusted).first
         else { return nil }
         let errors: [RawJSON] = try RawJSON(record.errors).elements ?? []
         guard let step = errors.last?["step"]?.string else { return nil }
+        // A signal cannot be given a result.
+        if code == "step.unstorable" { return stopped.undecodableSignal == nil ? step : nil }
         return errors.contains { $0["kind"]?.string == "resolved" && $0["step"]?.string == step } ? step : nil
     }
 

@@ -117,6 +117,9 @@ struct EnqueueCommand: AsyncParsableCommand {
         // Print the output or the error unchanged.
         let (state, detail) = (result["state"]?.string ?? "", (result["output"] ?? result["error"])?.text ?? "")
         Terminal.print(format.json ? PrintableText(json: result.text) : "\(job.identity) \(state)\n\(detail)")
+        if !format.json, let reason = result["output_error"]?.string {
+            Terminal.error("gaia: its output was not stored: \(reason)")
+        }
         if !format.json, result["details_removed"] != nil { Terminal.error("gaia: retention has removed its output") }
         return state == JobState.succeeded.rawValue
     }

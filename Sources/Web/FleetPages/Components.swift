@@ -10,7 +10,7 @@ package enum Tone: String {
         switch state {
         case "succeeded", "done": self = .good
         case "discarded", "failed", "dead-lettered": self = .bad
-        case "retrying", "indeterminate", "blocked", "timed-out", "too-large", "undone": self = .warning
+        case "retrying", "indeterminate", "blocked", "timed-out", "unstorable", "undone": self = .warning
         case "running", "cancelling", "winding-down": self = .active
         default: self = .note
         }

@@ -77,7 +77,7 @@ struct TestKitTests {
             ("good", plain, .succeeded), ("flaky", plain, .succeeded), ("broken", plain, .discarded),
             ("flaky", JobOptions(attemptsMax: 2), .discarded), ("permanent", plain, .discarded),
             ("unsafe", plain, .indeterminate), ("snoozing", plain, .succeeded), ("throttled", plain, .succeeded),
-            ("large", plain, .discarded), ("hanging", JobOptions(deadline: .milliseconds(50)), .discarded),
+            ("large", plain, .succeeded), ("hanging", JobOptions(deadline: .milliseconds(50)), .discarded),
         ]
         let hanging: [Case] = [("hanging", plain, .discarded), ("unsafe and hanging", plain, .indeterminate)]
         let definition = Script.definition(timeout: timesOut ? .milliseconds(20) : .seconds(600))

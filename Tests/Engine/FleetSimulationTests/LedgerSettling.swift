@@ -66,7 +66,7 @@ extension LedgerModel {
         if row.state == .queued { row.giveBackAge() }
         switch settlement {
         case .retry, .discard, .cancel, .markIndeterminate: row.noteError()
-        case .succeed, .snooze, .suspend, .handBack, .awaitLimit: break
+        case .succeed, .succeedWithoutOutput, .snooze, .suspend, .handBack, .awaitLimit: break
         }
         return row
     }
@@ -74,7 +74,7 @@ extension LedgerModel {
     private func delay(_ settlement: Settlement) -> Int64? {
         switch settlement {
         case .retry(_, let delay, _), .snooze(let delay): delay.milliseconds
-        case .succeed, .discard, .cancel, .markIndeterminate, .suspend, .handBack, .awaitLimit: nil
+        case .succeed, .succeedWithoutOutput, .discard, .cancel, .markIndeterminate, .suspend, .handBack, .awaitLimit: nil
         }
     }
 
@@ -82,7 +82,7 @@ extension LedgerModel {
         switch settlement {
         case .retry(_, _, let spendsAttempt): spendsAttempt || mutants.contains(.throttleSpendsAttempt)
         case .snooze, .suspend, .handBack, .awaitLimit: mutants.contains(.handBackSpendsAttempt)
-        case .succeed, .discard, .cancel, .markIndeterminate: true
+        case .succeed, .succeedWithoutOutput, .discard, .cancel, .markIndeterminate: true
         }
     }
 

@@ -46,6 +46,11 @@ struct StepLedgerTests {
             if case .invalid(let reason) = try await self.write(name, write) { reason } else { "" }
         }
 
+        /// Why the step has ended without its result; empty if it has not.
+        func outputError(_ name: String, _ write: StepWrite) async throws -> String {
+            if case .unstorable(let reason) = try await self.write(name, write) { reason } else { "" }
+        }
+
         func end(_ settlement: Settlement = .suspend) async throws {
             #expect(try await ledger.complete(key, ownership, settlement) != .fenced)
         }
@@ -114,13 +119,13 @@ struct StepLedgerTests {
             let attempt = try await Attempt("k", in: ledger)
             try await attempt.write("begun", .start())
             let large = Self.record(String(repeating: "1", count: SharedSettings().outputBytesMax + 1))
-            #expect(try await attempt.refusal("a", large).hasPrefix("the step 'a' has a result of"))
+            #expect(try await attempt.outputError("large", large).contains("limits.output_bytes"))
             #expect(try await attempt.refusal("begun", .sleep(.zero)).contains("give it another name"))
             for time in [Duration.seconds(-1), .days(4_000)] {
                 #expect(try await attempt.refusal("a", .sleep(time)).contains("0 to 10 years"))
             }
             try await ledger.pool.script("select fixture.set_step_usage(new_bytes => \(StepLimit.totalBytes))")
-            #expect(try await attempt.refusal("a", Self.record("1")).contains("results of a job"))
+            #expect(try await attempt.outputError("more", Self.record("1")).contains("results of a job"))
             try await ledger.pool.script("update gaia.job set steps = \(StepLimit.steps), repeatable = false")
             #expect(try await attempt.refusal("a", .start()).contains("10000 steps"))
             #expect(try await attempt.refusal("a", .sleep(.zero)).contains("not repeatable"))
@@ -377,9 +382,9 @@ struct StepLedgerTests {
             for payload in [1, 2] { try await Self.signal(payload, in: ledger) }
             _ = try await Self.due("k", in: ledger)
             #expect(try await attempt.write("a", .signal("go", within: nil)) == .succeeded(output: "1"))
-            #expect(try await attempt.refusal("b", .signal("go", within: nil)).contains("'b' exceeds the limit"))
+            #expect(try await attempt.outputError("b", .signal("go", within: nil)).contains("exceeds the limit"))
             try await ledger.pool.script("select fixture.set_step_usage(new_bytes => \(3 * StepLimit.totalBytes))")
-            #expect(try await attempt.refusal("begun", Self.record("1")).contains("results of a job"))
+            #expect(try await attempt.outputError("begun", Self.record("1")).contains("results of a job"))
         }
     }
 

@@ -115,7 +115,7 @@ struct AttemptStepsTests {
                 }
             ),
             ("permanent step.invalid", { try await $0.step("large") { 1 } }),
-            ("permanent step.invalid", { Int(try await $0.step("nan") { Double.nan }) }),
+            ("permanent step.unstorable", { Int(try await $0.step("nan") { Double.nan }) }),
             ("permanent step.invalid", { try await $0.call("bad", Ship(), options: JobOptions(attemptsMax: 0)) }),
             ("permanent step.invalid", { job in try await job.step("outer") { try await job.call("inner", Ship()) } }),
             ("permanent signal.timed-out", { try await $0.signal(JobSignal<Int>("late")) }),
@@ -125,7 +125,7 @@ struct AttemptStepsTests {
         for (index, (expected, handler)) in cases.enumerated() {
             #expect(try await script.run(handler) == expected, "case \(index)")
         }
-        #expect(script.log.value.filter { $0 != "read" } == ["record large", "record stale"])
+        #expect(script.log.value.filter { $0 != "read" } == ["record large", "record nan", "record stale"])
     }
 
     @Test("A step that has attempts left ends the attempt, whatever the handler does then", arguments: [true, false])

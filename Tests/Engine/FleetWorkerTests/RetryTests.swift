@@ -235,7 +235,7 @@ struct RetryTests {
         }
     }
 
-    @Test("A job whose output is too large is discarded and does not run again")
+    @Test("A job whose output is too large succeeds without it, and does not run again")
     func outputTooLarge() async throws {
         let recorder = Recorder()
         let tight: @Sendable (inout WorkerConfiguration) -> Void = { $0.outputBytesMax = 1_000 }
@@ -247,9 +247,8 @@ struct RetryTests {
             try await fleet.enqueue(Work(number: 2_000), key: "large")
             #expect(try await fleet.mailbox.reply("small").outcome == "succeeded")
             let reply = try await fleet.mailbox.reply("large")
-            #expect(reply.outcome == "discarded")
-            #expect(reply.errorCode == "output.too-large")
-            #expect(reply.document["data"]?["error"]?["message"]?.string?.contains("limits.output_bytes") == true)
+            #expect(reply.outcome == "succeeded" && reply.output == nil)
+            #expect(reply.document["data"]?["output_error"]?.string?.contains("limits.output_bytes") == true)
             #expect(recorder.runs(of: "large").count == 1)
         }
     }

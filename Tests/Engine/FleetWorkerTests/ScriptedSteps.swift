@@ -36,13 +36,14 @@ final class ScriptedSteps: StepLedger {
     func write(_ write: StepWrite, step name: String, options: StepOptions) async throws -> StepAnswer {
         let answer: StepAnswer =
             switch write {
-            case .record(let output, _): .succeeded(output: output)
+            case .record(let output, _):
+                options.outputError.map { StepAnswer.unstorable(reason: $0) } ?? .succeeded(output: output)
             case .start: options.isRepeatable ? .running : .started
             case .forget: .forgotten
             case .fail(let failure):
                 failure.kind == .permanent ? .failed(error: write.value ?? "") : .retrying(failures: 1)
             case .declare, .skip, .stop: .succeeded(output: "null")
-            case .sleep, .signal, .call, .resume, .first: .waiting
+            case .sleep, .sleepUntil, .signal, .call, .resume, .first: .waiting
             }
         let line = "\(write.verb) \(name)"
         requests.withLock { $0[line] = (write, options) }
@@ -81,6 +82,7 @@ final class ScriptedSteps: StepLedger {
         case .succeeded(let output): output
         case .failed(let failure): "\(failure.kind.name) \(failure.code)"
         case .stepFailed(let failure, _, _): "retry \(failure.step ?? "") \(failure.code)"
+        case .succeededWithoutOutput: "no output"
         case .snoozed: "snoozed"
         case .suspended: "suspended"
         case .cancelled: "cancelled"

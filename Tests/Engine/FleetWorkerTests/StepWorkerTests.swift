@@ -53,7 +53,7 @@ struct StepWorkerTests {
         }
     }
 
-    @Test("A step and a call can return what a job can, and an at-most-once step with more waits for an operator")
+    @Test("A step and a call can return what a job can, and a step with more is done without its result")
     func largeResults() async throws {
         let ship = JobDefinition(Ship.self) { (_: Ship, _: JobContext) -> String in
             String(repeating: "x", count: 1_999_998)
@@ -72,10 +72,10 @@ struct StepWorkerTests {
             try await fleet.enqueue([Job(Order(price: 1_999_998), key: "fits")])
             let fitting = try await fleet.mailbox.result(of: "fits")
             #expect(fitting.outcome == "succeeded")
-            for (key, outcome) in [("large", "discarded"), ("once", "indeterminate")] {
+            for key in ["large", "once"] {
                 try await fleet.enqueue([Job(Order(price: 1_999_999), key: key, replyTo: fleet.mailbox.replyQueue)])
                 let reply = try await fleet.mailbox.reply(key)
-                #expect(reply.outcome == outcome)
+                #expect(reply.outcome == "discarded" && reply.errorCode == "step.unstorable")
                 #expect(reply.document["data"]?["error"]?["message"]?.string?.contains("limits.output_bytes") == true)
             }
         }

@@ -142,8 +142,8 @@ struct PullStepTests {
                 let state = try await worker.step("record", name, job, #", "output": "\#(text)""#).state
                 #expect(state == "succeeded")
             }
-            let refusal = try await worker.step("record", "c", job, #", "output": "x\#(text)""#)
-            #expect(refusal.word == "step.invalid" && refusal.isProblem(422, "limits.output_bytes"))
+            let large = try await worker.step("record", "c", job, #", "output": "x\#(text)""#)
+            #expect(large.state == "unstorable" && large.text.contains("limits.output_bytes"))
             let again = try await pull.post("", #"{"name": "w", "host": "here", "continues": true}"#)
             #expect(again.json["jobs"]?.array?.count == 0, "a registration leaves out jobs with large steps")
         }
@@ -154,12 +154,11 @@ struct PullStepTests {
         try await PullFleet.use { pull in
             let (worker, job) = try await pull.working()
             try await worker.step("record", "first", job, #", "output": 1"#)
-            let large = String(repeating: "x", count: SharedSettings().outputBytesMax)
             func child(_ more: String) -> String { #", "job": {"type": "demo.greet.v1", \#(more)}"# }
             let cases: [(action: String, name: String, more: String, code: String)] = [
                 ("record", "first", #", "output": 2"#, "step.repeated"),
                 ("sleep", "first", #", "for_ms": 1"#, "step.invalid"), ("record", "a/b", "", "step.invalid"),
-                ("record", "large", #", "output": "\#(large)""#, "step.invalid"),
+                ("sleep", "far", #", "until": "2999-01-01T00:00:00Z""#, "step.invalid"),
                 ("call", "twin", child(#""payload": {}"#), "step.invalid"),
                 ("call", "itself", child(#""key": "k", "payload": {}"#), "step.invalid"),
                 ("call", "later", child(#""payload": 1, "delay_ms": 5"#), "step.invalid"),

@@ -263,10 +263,7 @@ struct PullTests {
                 ("\(me)/claim", #"{"epoch": 1, "request": "r", "max": 2}"#, 422, "more 'slots'"),
                 ("\(me)/complete", job + "0}]}", 409, "nothing was written"),
                 ("\(me)/complete", job + #"}, {"id": "demo/k", "token": 2}]}"#, 422, "twice"),
-                (
-                    "\(me)/complete", job + #", "output": "\#(String(repeating: "x", count: 2_000))"}]}"#, 413,
-                    "limits.output_bytes"
-                ),
+                ("\(me)/complete", job + #", "output": 1, "output_error": "e"}]}"#, 422, "either"),
                 ("\(me)/fail", job + #", "message": "m", "kind": "fatal"}]}"#, 422, "permanent"),
             ]
             for (path, body, status, words) in cases {

@@ -110,7 +110,7 @@ package struct PullLedger: Sendable {
     ) async throws -> JobState? {
         let usual: PullVerb =
             switch outcome {
-            case .succeeded: .complete
+            case .succeeded, .succeededWithoutOutput: .complete
             case .handedBack: .release
             case .snoozed: .snooze
             case .suspended: .suspend

@@ -132,7 +132,7 @@ sentry_sdk.init("http://key@127.0.0.1:1/1", before_send=lambda event, hint: note
 
 
 @pytest.mark.long
-def test_sentry_gets_one_event_for_each_job_that_fails_for_good(rig: Rig) -> None:
+def test_sentry_gets_one_event_for_each_job_that_fails_for_good_or_loses_its_output(rig: Rig) -> None:
     (rig.folder / "app.py").write_text(f"import sys; sys.path.append({str(Path(__file__).parent)!r})" + WATCHED)
     rig.worker("--grace", "100ms", fleet="app:fleet", folder=rig.folder)
     jobs = [

@@ -101,7 +101,7 @@ def test_errors_end_a_job_as_in_a_swift_worker(rig: Rig) -> None:
         ("fail", "exit"): ("discarded", 2, ["SystemExit"] * 2),
         ("fail", "permanent"): ("discarded", 1, ["mine"]),
         ("fail", "unsafe"): ("indeterminate", 1, ["mine"]),
-        ("fail", "output"): ("discarded", 1, ["output.invalid"]),
+        ("fail", "output"): ("succeeded", 1, ["output.unstorable"]),
         ("fail-once", "error"): ("indeterminate", 1, ["KeyError"]),
         ("fail-once", "transient"): ("discarded", 2, ["mine"] * 2),
         ("fail-step", "error"): ("indeterminate", 1, ["step.indeterminate"]),
@@ -116,6 +116,8 @@ def test_errors_end_a_job_as_in_a_swift_worker(rig: Rig) -> None:
         jobs["fail", "permanent"].result()
     with pytest.raises(JobError, match=r"is discarded: 'lost' \(KeyError\)"):
         jobs["fail", "error"].result()
+    with pytest.raises(FleetError, match="has succeeded, but its output was not stored"):
+        jobs["fail", "output"].result()
     rig.open()
     rig.gaia("job", "retry", jobs["fail", "permanent"].id)
     assert jobs["fail", "permanent"].result(PATIENCE) == "mended"
@@ -134,7 +136,7 @@ def test_a_batch_runs_each_job_once_although_some_outputs_are_too_large(rig: Rig
     jobs = rig.fleet.send([echo.new({"bytes": sizes.get(number, 1)}, key=str(number)) for number in range(300)])
     rig.worker("--slots", "100")
     for number, job in enumerate(jobs):
-        assert ended(job) == (("discarded", 1, ["output.too-large"]) if number in sizes else ("succeeded", 1, []))
+        assert ended(job) == ("succeeded", 1, ["output.unstorable"] if number in sizes else [])
     assert sorted(map(int, rig.events())) == list(range(300))
 
 
@@ -146,7 +148,7 @@ def test_a_step_can_return_what_a_job_can(rig: Rig) -> None:
     for size in (largest + 1, 10_000_000):
         with pytest.raises(JobError, match=r"step '0'.*limits\.output_bytes") as error:
             rig.send("answers", {"sizes": [size]}, key=str(size)).result(PATIENCE)
-        assert (error.value.state, error.value.code) == ("discarded", "step.invalid")
+        assert (error.value.state, error.value.code) == ("discarded", "step.unstorable")
 
 
 @pytest.mark.long

@@ -454,9 +454,9 @@ def test_a_step_can_return_what_a_job_can(monkeypatch: pytest.MonkeyPatch) -> No
 
     limit = 1 << 20
     assert end("job", limit) == end("step", limit, 32) == end("step_at_most_once", limit) == ("succeeded", None)
-    assert end("job", limit + 1) == ("discarded", "output.too-large")
-    assert end("step", limit + 1) == end("step", limit, 33) == ("discarded", "step.invalid")
-    assert end("step_at_most_once", limit + 1) == ("indeterminate", "step.indeterminate")
+    assert end("job", limit + 1) == ("succeeded", None)
+    assert end("step", limit + 1) == end("step", limit, 33) == ("discarded", "step.unstorable")
+    assert end("step_at_most_once", limit + 1) == ("discarded", "step.unstorable")
     monkeypatch.setenv("GAIA_LIMITS_OUTPUT_BYTES", str(16 * limit))
     assert end("step", 16 * limit) == ("succeeded", None)
 

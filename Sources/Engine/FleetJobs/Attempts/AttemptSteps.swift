@@ -74,11 +74,10 @@ package final class AttemptSteps: Sendable {
         }
 
         func hasOutstandingUndo(_ name: String) -> Bool {
-            guard let row = self[name], row.undo != nil, !row.isSkipped, case .succeeded = row.answer else {
+            guard let row = self[name], row.undo != nil, !row.isSkipped, row.answer.isDone else {
                 return false
             }
-            if case .succeeded = self[StepUndo.prefix + name]?.answer { return false }
-            return true
+            return self[StepUndo.prefix + name]?.answer.isDone != true
         }
     }
 

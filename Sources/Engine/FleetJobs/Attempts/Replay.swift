@@ -26,7 +26,7 @@ extension AttemptSteps {
         /// How it has ended in an earlier attempt.
         var recordedEnd: StepAnswer? {
             switch row?.answer {
-            case .succeeded, .failed, .timedOut, .invalid: row?.answer
+            case .succeeded, .unstorable, .failed, .timedOut, .invalid: row?.answer
             default: nil
             }
         }
@@ -139,6 +139,10 @@ extension AttemptSteps {
         switch try accepted(answer, step: name) {
         // 'repeated': the body has called gaia.record_step.
         case .succeeded(let output), .repeated(let output): return output
+        case .unstorable(let reason):
+            // Nobody reads the result of an undo.
+            if StepUndo.step(undoneBy: name) != nil { return "null" }
+            throw StepError.unstorable(step: name, reason: reason)
         case .timedOut: throw StepError.timedOut(step: name)
         case .failed(let text):
             let error = try PayloadCoding.decode(Failure.self, from: Array(text.utf8))

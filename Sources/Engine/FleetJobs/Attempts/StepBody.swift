@@ -174,17 +174,22 @@ extension AttemptSteps {
         inner.body = own
         let (began, limitWait) = (ContinuousClock.now, step.isRepeatable ? LimitBound.waitDefault : LimitBound.waitLong)
         let output: String
+        var options = step.visit.options
         do {
             output = try await Self.$place.withValue(inner) {
                 try await LimitBound.$waitDefault.withValue(limitWait) { try await body(step.name) }
             }
+        } catch let error as UnstorableOutput {
+            // The body has returned, so the step is done.
+            output = "null"
+            options.outputError = error.reason
         } catch {
             guard let parked = own.parked else { return try await fail(step, with: error) }
             throw Self.parking(step, after: parked)
         }
         if let parked = own.parked { throw Self.parking(step, after: parked) }
         let answer = try await write(
-            .record(output: output, took: .now - began), step: step.name, options: step.visit.options)
+            .record(output: output, took: .now - began), step: step.name, options: options)
         update { $0.started[step.name] = nil }
         return answer
     }

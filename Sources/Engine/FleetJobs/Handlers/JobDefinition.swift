@@ -129,7 +129,7 @@ public struct JobContext: Sendable {
     }
 
     /// Reports progress. You can call this as often as you like: about once a second, the latest report is stored in the ledger
-    /// and published as an event. A report can be lost if the worker dies.
+    /// and published as an event. The last one is stored when the attempt ends, also in a wait. It can be lost if the worker dies.
     ///
     /// - Parameters:
     ///   - fraction: from 0 to 1; other values are clamped.
@@ -251,6 +251,9 @@ public struct JobProgress: Sendable, Equatable {
 /// **Computing and blocking.** A handler can do both without `await`: the worker gives other handlers further threads. In a long loop,
 /// call `Task.checkCancellation()`. Do not block in `Task { … }`, which runs on Swift's shared threads.
 ///
+/// **Outputs.** A handler that returns has succeeded. If its value cannot be stored, such as `Double.nan` or one that exceeds
+/// `limits.output_bytes`, the job has no output. It does not run again, and whoever reads the output gets an error with the reason.
+///
 /// **Errors.** Throw a ``JobFailure`` to choose between a retry and a permanent failure, or a ``JobSnooze`` to run later without
 /// using an attempt. After any other error, a repeatable job is retried.
 public struct JobDefinition: Sendable {
@@ -279,7 +282,10 @@ public struct JobDefinition: Sendable {
         /// repeatable, any other error means that nobody knows whether the job took effect.
         package func failure(of error: any Error) -> JobFailure {
             let failure = JobFailure(error)
-            if isRepeatable || error is JobFailure || error is StepError { return failure }
+            var isCertain = error is JobFailure || error is StepError
+            // The body of that step has had its effect. A discarded job would look as if it had been refused.
+            if case StepError.unstorable = error { isCertain = false }
+            if isRepeatable || isCertain { return failure }
             if error.hasCause(where: { $0 is JobSuspension }) { return failure }
             return JobFailure(
                 .unsafe, code: failure.code,
@@ -335,7 +341,7 @@ public struct JobDefinition: Sendable {
             undoesOnFailure: undoesOnFailure, schedules: schedules
         ) {
             parameters, context -> String in
-            try PayloadCoding.encode(try await run(parameters, context))
+            try PayloadCoding.output(try await run(parameters, context))
         }
     }
 
@@ -432,16 +438,26 @@ public struct JobDefinition: Sendable {
                 var context = context
                 context.middleware += middleware
                 return try await JobContext.$current.withValue(context) { [context] in
-                    try await middleware[...].run(context) {
+                    // The handler has succeeded, so no middleware must see this error, and turn it into a failure.
+                    var unstorable: UnstorableOutput?
+                    let result = try await middleware[...].run(context) {
                         // Middleware sees a suspension as such, even if the handler has caught or wrapped it.
                         let output: String
-                        do { output = try await job(context) } catch {
+                        do {
+                            output = try await job(context)
+                            unstorable = nil
+                        } catch let error as UnstorableOutput {
+                            output = "null"
+                            unstorable = error
+                        } catch {
                             let isUnsafe = (error as? JobFailure)?.kind == .unsafe
                             throw context.steps?.isSuspended == true && !isUnsafe ? JobSuspension() : error
                         }
                         if context.steps?.isSuspended == true { throw JobSuspension() }
                         return RawJSON(unchecked: output)
-                    }.text
+                    }
+                    if let unstorable { throw unstorable }
+                    return result.text
                 }
             }
         }

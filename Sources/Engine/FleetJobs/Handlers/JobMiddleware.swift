@@ -16,6 +16,7 @@ public protocol JobMiddleware: Sendable {
     /// - Parameters:
     ///   - context: the job and its attempt.
     ///   - next: runs the handler and returns its output. It throws ``JobSuspension`` if the job continues later, also to retry a step.
+    ///     If the output cannot be written as JSON, it returns `null`, and the job succeeds without an output.
     /// - Returns: the output of the job.
     func run(_ context: JobContext, next: () async throws -> RawJSON) async throws -> RawJSON
 

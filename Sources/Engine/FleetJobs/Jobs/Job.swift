@@ -130,9 +130,12 @@ package struct JobResult: Sendable, Equatable {
     package let output: String?
     /// The last error as JSON text. Nil if the job succeeded.
     package let error: String?
+    /// Why the output of a job that has succeeded was not stored.
+    package let outputError: String?
     /// The job has succeeded, and retention has removed its output. A handler that returns nothing has the output `null`.
     package var isOutputRemoved: Bool
 
+    /// - Parameter error: the job's last error. If the job has succeeded, that counts only if it is the note about its output.
     package init(
         identity: JobIdentity, type: String, state: JobState, attempt: Int, finishedAt: String, output: String?,
         error: String?
@@ -143,8 +146,11 @@ package struct JobResult: Sendable, Equatable {
         self.attempt = attempt
         self.finishedAt = finishedAt
         self.output = output
-        self.error = error
-        isOutputRemoved = state == .succeeded && output == nil
+        self.error = state == .succeeded ? nil : error
+        let lacksOutput = state == .succeeded && output == nil
+        let flaw = lacksOutput ? UnstorableOutput(lastError: error.map(RawJSON.init(unchecked:))) : nil
+        outputError = flaw?.reason
+        isOutputRemoved = lacksOutput && flaw == nil
     }
 
     /// `SUBSYSTEM/KEY/STATE`. A job can end in any state but `succeeded` more than once, because an operator can run it again.
@@ -168,6 +174,7 @@ package struct JobResult: Sendable, Equatable {
             json.member("state", state.rawValue)
             json.member("attempt", attempt)
             if let output { json.member("output", json: output) }
+            if let outputError { json.member("output_error", outputError) }
             if isOutputRemoved { json.member("details_removed", json: "true") }
             if let error { json.member("error", json: error) }
         }

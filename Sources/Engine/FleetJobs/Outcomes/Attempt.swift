@@ -23,6 +23,9 @@ package enum Interruption: Sendable, Equatable {
     package static let stepGrace: Duration = .seconds(5)
     /// How long a cancelled handler can take to end. After that its worker reports it. Its job stays `running`.
     package static let grace: Duration = .seconds(5)
+    /// The error of a job whose deadline has passed.
+    package static let deadlineFailure = JobFailure(
+        .permanent, code: "deadline", message: "the job did not finish before its deadline")
     /// How often a worker checks time limits.
     package static let sweep: Duration = .milliseconds(100)
 }
@@ -30,20 +33,20 @@ package enum Interruption: Sendable, Equatable {
 extension Outcome {
     /// The handler has returned.
     package init(output: String, bytesMax: Int) {
-        self =
-            output.utf8.count <= bytesMax
-            ? .succeeded(output: output)
-            : .failed(
-                JobFailure(
-                    .permanent, code: "output.too-large",
-                    message:
-                        "the output has \(output.utf8.count) bytes, at most \(bytesMax) are stored (limits.output_bytes)"
-                ))
+        if let flaw = UnstorableOutput(sizeOf: output, bytesMax: bytesMax) {
+            self = .succeededWithoutOutput(flaw)
+        } else {
+            self = .succeeded(output: output)
+        }
     }
 
-    /// The handler has thrown an error.
+    /// The handler has thrown an error, or its output cannot be encoded.
     package init(error: any Error, of job: JobDefinition.Prepared) {
-        self = if let snooze = error as? JobSnooze { .snoozed(snooze) } else { .failed(job.failure(of: error)) }
+        switch error {
+        case let flaw as UnstorableOutput: self = .succeededWithoutOutput(flaw)
+        case let snooze as JobSnooze: self = .snoozed(snooze)
+        default: self = .failed(job.failure(of: error))
+        }
     }
 
     /// What this outcome means if the handler was cancelled. A handler that succeeded although it was cancelled has succeeded.
@@ -51,7 +54,7 @@ extension Outcome {
     /// - Parameter timeout: the time limit of the job's type.
     package func after(_ interruption: Interruption?, timeout: Duration) -> Outcome {
         switch (self, interruption) {
-        case (.succeeded, _): self
+        case (.succeeded, _), (.succeededWithoutOutput, _): self
         // Also after a snooze, which would let the job wait for up to a day.
         case (_, .cancelled(let reason)): .cancelled(JobCancellation(reason: reason).failure)
         // The job may have had its effect. Whatever interrupted it, it must not run again without an operator's decision.
@@ -63,7 +66,7 @@ extension Outcome {
                     .transient, code: "timeout",
                     message: "the attempt took longer than \(timeout) and was cancelled (\(failure.code))"))
         case (.failed, .deadline), (.stepFailed, .deadline), (.suspended, .deadline):
-            .failed(JobFailure(.permanent, code: "deadline", message: "the job did not finish before its deadline"))
+            .failed(Interruption.deadlineFailure)
         default: self
         }
     }

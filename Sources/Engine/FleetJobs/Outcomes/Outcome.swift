@@ -2,6 +2,8 @@
 package enum Outcome: Sendable {
     /// The handler returned. The output is JSON text.
     case succeeded(output: String)
+    /// The handler returned a value that cannot be stored.
+    case succeededWithoutOutput(UnstorableOutput)
     /// The handler threw an error. With a ``JobFailure/limitWait`` the job only waits for a limit.
     case failed(JobFailure)
     /// The body of a step has failed for the `failures`th time, and the step has attempts left. Without a backoff, the job's applies.
@@ -14,6 +16,14 @@ package enum Outcome: Sendable {
     case cancelled(JobFailure)
     /// The worker returns the job so that another worker can run it. No attempt is used.
     case handedBack
+
+    /// Whether the handler has returned.
+    package var isSuccess: Bool {
+        switch self {
+        case .succeeded, .succeededWithoutOutput: true
+        case .failed, .stepFailed, .snoozed, .suspended, .cancelled, .handedBack: false
+        }
+    }
 }
 
 /// Thrown by a handler to run the job again later, for example because its input is not ready yet.
@@ -32,6 +42,8 @@ public struct JobSnooze: Error, Sendable, Equatable {
 public enum Settlement: Sendable, Equatable {
     /// The job has succeeded. The output is JSON text.
     case succeed(output: String)
+    /// The job has succeeded, but its output cannot be stored, for example because it has `Double.nan` or is too large.
+    case succeedWithoutOutput(reason: String)
     /// Run the job again after `delay`. `spendsAttempt` is false if a server asked for the pause.
     case retry(JobFailure, delay: Duration, spendsAttempt: Bool)
     /// The handler threw a ``JobSnooze``. The job runs again after `delay`.
@@ -85,6 +97,7 @@ public enum Settlement: Sendable, Equatable {
         }
         switch outcome {
         case .succeeded(let output): self = .succeed(output: output)
+        case .succeededWithoutOutput(let flaw): self = .succeedWithoutOutput(reason: flaw.reason)
         case .handedBack: self = .handBack
         case .suspended: self = .suspend
         case .cancelled(let failure): self = .cancel(failure)
@@ -126,14 +139,22 @@ public enum Settlement: Sendable, Equatable {
         switch self {
         case .retry(let failure, _, _), .discard(let failure), .cancel(let failure), .markIndeterminate(let failure):
             failure
-        case .succeed, .snooze, .suspend, .handBack, .awaitLimit: nil
+        case .succeed, .succeedWithoutOutput, .snooze, .suspend, .handBack, .awaitLimit: nil
         }
+    }
+
+    /// The entry for the job's list of errors, as JSON text: the failure, or why a job that has succeeded has no output.
+    package func errorDocument(attempt: Int, worker: String) -> String? {
+        guard case .succeedWithoutOutput(let reason) = self else {
+            return failure?.document(attempt: attempt, worker: worker)
+        }
+        return UnstorableOutput(reason).document(attempt: attempt, worker: worker)
     }
 
     /// The job's new state.
     public var state: JobState {
         switch self {
-        case .succeed: .succeeded
+        case .succeed, .succeedWithoutOutput: .succeeded
         case .retry: .retrying
         case .snooze, .suspend: .scheduled
         case .discard: .discarded

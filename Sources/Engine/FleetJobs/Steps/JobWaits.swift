@@ -1,5 +1,7 @@
 // Sleeps, signals and calls, as a handler sees them.
 
+import FoundationEssentials
+
 extension JobContext {
     /// Waits without a slot and without using an attempt. The attempt ends, and the handler runs again when the time is over.
     ///
@@ -17,6 +19,27 @@ extension JobContext {
     {
         let declaration = StepDeclaration(name: name, formerly: formerly, isInserted: isInserted)
         _ = try await steps(for: name).wait(declaration, kind: .sleep) { _, write in try await write(.sleep(duration)) }
+    }
+
+    /// Waits until a time, as ``sleep(_:for:formerly:isInserted:)`` waits for a duration.
+    ///
+    /// ```swift
+    /// try await context.sleep("new year", until: Date(timeIntervalSince1970: 1_893_456_000))
+    /// ```
+    ///
+    /// - Parameters:
+    ///   - name: the name of this step.
+    ///   - time: at most ten years from now, on the database's clock. A time in the past does not wait. The time of the first attempt
+    ///     that gets here counts, until somebody retries the job.
+    ///   - formerly: the name that this step had before a deploy.
+    ///   - isInserted: says that a deploy has put this step before others.
+    /// - Throws: the errors of ``sleep(_:for:formerly:isInserted:)``.
+    public func sleep(_ name: String, until time: Date, formerly: String? = nil, isInserted: Bool = false) async throws {
+        let declaration = StepDeclaration(name: name, formerly: formerly, isInserted: isInserted)
+        guard let end = WallClock.milliseconds(at: time) else {
+            throw StepError.invalid("the step '\(name)' cannot sleep until a time that is not a number")
+        }
+        _ = try await steps(for: name).wait(declaration, kind: .sleep) { _, write in try await write(.sleepUntil(milliseconds: end)) }
     }
 
     /// Waits for a signal, as ``sleep(_:for:formerly:isInserted:)`` waits for a time. A signal that was sent earlier is kept until the job reads it.

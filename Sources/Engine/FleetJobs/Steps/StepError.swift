@@ -45,6 +45,9 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
     case repeated(step: String)
     /// The recorded result does not fit the type that the handler asks for.
     case undecodable(step: String, reason: String)
+    /// The body has returned, the child has succeeded or the signal has come, but the value could not be stored. For example, it is too
+    /// large. The step does not run again, and later attempts get the same error.
+    case unstorable(step: String, reason: String)
     /// The step must not be repeated, and has begun without a result. The job becomes `indeterminate`.
     case indeterminate(step: String, reason: String)
     /// A name, a limit or another rule is broken. The text names the step and the remedy.
@@ -67,6 +70,9 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
             "the recorded result of the step '\(step)' cannot be decoded: \(reason.prefix(1_000)); deploy a handler that accepts "
                 + "it, or retry the job with --repeat and this step, which drops a signal and runs any other step again; "
                 + "'gaia job explain' says what fits"
+        case .unstorable(let step, let reason):
+            "the step '\(step)' is done, but its result was not stored: \(reason); it does not run again unless you name it "
+                + "in a retry; 'gaia job explain' says how to go on"
         case .indeterminate(let step, let reason):
             "the step '\(step)' has begun, has no result, and must not be repeated (\(reason.prefix(1_000))); find out "
                 + "whether it took effect, then resolve it or repeat it"
@@ -83,6 +89,7 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
             case .failed(_, let code, _): (.permanent, code)
             case .repeated: (.permanent, "step.repeated")
             case .undecodable: (.permanent, "step.undecodable")
+            case .unstorable: (.permanent, "step.unstorable")
             case .indeterminate: (.unsafe, "step.indeterminate")
             case .invalid: (.permanent, "step.invalid")
             }
@@ -95,6 +102,7 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
         switch self {
         case .timedOut(let step), .callFailed(let step, _, _, _), .failed(let step, _, _), .undecodable(let step, _):
             step
+        case .unstorable(let step, _): step
         case .repeated, .indeterminate, .invalid: nil
         }
     }

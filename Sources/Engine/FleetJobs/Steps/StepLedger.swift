@@ -49,6 +49,8 @@ package struct StepOptions: Sendable, Equatable {
     package var hadNoEffect: Bool
     /// The step in whose body this step runs.
     package var within: String?
+    /// For ``StepWrite/record(output:took:)``: why the result cannot be stored. The output is then `null`.
+    package var outputError: String?
 
     package init(
         undo: StepUndo? = nil, isRepeatable: Bool = false, attemptsMax: Int? = nil, backoff: Backoff? = nil,
@@ -68,6 +70,7 @@ package struct StepOptions: Sendable, Equatable {
             if let backoff { json.member("backoff", backoff.description) }
             if hadNoEffect { json.member("had_no_effect", json: "true") }
             if let within { json.member("within", within) }
+            if let outputError { json.member("output_error", outputError) }
         }.text
     }
 }
@@ -83,6 +86,8 @@ package enum StepWrite: Sendable, Equatable {
     /// The body has thrown an error. The ledger decides whether the step runs again.
     case fail(JobFailure)
     case sleep(Duration)
+    /// A sleep that ends at this time of the database's clock, counted from 1970.
+    case sleepUntil(milliseconds: Int64)
     case signal(String, within: Duration?)
     /// A job document as JSON text. Without a key, the child's key is made from the job and the step.
     case call(document: String)
@@ -104,7 +109,7 @@ package enum StepWrite: Sendable, Equatable {
         case .start: "start"
         case .forget: "forget"
         case .fail: "fail"
-        case .sleep: "sleep"
+        case .sleep, .sleepUntil: "sleep"
         case .signal: "signal"
         case .call: "call"
         case .declare: "declare"
@@ -127,6 +132,7 @@ package enum StepWrite: Sendable, Equatable {
                 json.member("code", failure.code)
                 json.member("message", failure.message)
             }.text
+        case .sleepUntil(let milliseconds): return "\(milliseconds)"
         case .signal(let name, _): return name
         case .call(let document): return document
         case .stop(let branch, let steps): return #"{"branch":\#(branch),"steps":\#(list(steps))}"#
@@ -140,7 +146,7 @@ package enum StepWrite: Sendable, Equatable {
         switch self {
         case .record(_, let time), .sleep(let time): time
         case .signal(_, let time): time
-        case .start, .forget, .fail, .call, .declare, .skip, .stop, .resume, .first: nil
+        case .start, .forget, .fail, .sleepUntil, .call, .declare, .skip, .stop, .resume, .first: nil
         }
     }
 
@@ -148,7 +154,7 @@ package enum StepWrite: Sendable, Equatable {
     package var kind: StepKind {
         switch self {
         case .record, .start, .forget, .fail, .declare, .skip: .step
-        case .sleep: .sleep
+        case .sleep, .sleepUntil: .sleep
         case .signal: .signal
         case .call: .call
         case .stop, .resume: .all
@@ -159,12 +165,20 @@ package enum StepWrite: Sendable, Equatable {
     /// The size of the result that it records.
     package var outputBytes: Int { if case .record(let output, _) = self { output.utf8.count } else { 0 } }
 
-    /// Checks the step's name and the size of its result. Returns what is wrong, or nil.
-    package func flaw(step name: String, outputBytesMax: Int) -> String? {
-        if let flaw = StepLimit.flaw(inName: name) { return flaw }
-        guard outputBytes > outputBytesMax else { return nil }
-        return "the step '\(name)' has a result of \(outputBytes) bytes, and the limit is \(outputBytesMax) "
-            + "(limits.output_bytes); store it elsewhere, and return a reference"
+    /// The same record without its result, and its options with the reason. Nil for other writes.
+    package func withoutOutput(because flaw: UnstorableOutput, _ options: StepOptions) -> (StepWrite, StepOptions)? {
+        guard case .record(_, let took) = self, options.outputError == nil else { return nil }
+        var options = options
+        options.outputError = flaw.reason
+        return (.record(output: "null", took: took), options)
+    }
+
+    /// What the ledger gets instead, if the result exceeds `limits.output_bytes`. The body has run, so we must not refuse its record.
+    package func limited(to bytesMax: Int, _ options: StepOptions) -> (StepWrite, StepOptions) {
+        guard case .record(let output, _) = self, let flaw = UnstorableOutput(sizeOf: output, bytesMax: bytesMax) else {
+            return (self, options)
+        }
+        return withoutOutput(because: flaw, options) ?? (self, options)
     }
 
     /// Whether this answer says that the step has ended. The attempts and the age of the job then start again. A body's failure
@@ -173,7 +187,7 @@ package enum StepWrite: Sendable, Equatable {
         if case .fail = self { return false }
         if self == .declare || self == .skip { return false }
         switch answer {
-        case .succeeded, .failed, .timedOut, .repeated: return true
+        case .succeeded, .unstorable, .failed, .timedOut, .repeated: return true
         case .running, .started, .retrying, .forgotten, .waiting, .withdrawn, .again, .skipped, .stale, .invalid:
             return false
         }
@@ -184,6 +198,8 @@ package enum StepWrite: Sendable, Equatable {
 package enum StepAnswer: Sendable, Equatable {
     /// The output is JSON text. A sleep has `null`, and a group has `{"branch": INDEX}`.
     case succeeded(output: String)
+    /// The step has had its effect, but its result was not stored.
+    case unstorable(reason: String)
     /// The step has failed for good. The error is JSON text, with `kind`, `code` and `message`. That of a call also has the child's
     /// `state`.
     case failed(error: String)
@@ -209,6 +225,14 @@ package enum StepAnswer: Sendable, Equatable {
     case stale
     /// The reason names the step and the remedy.
     case invalid(String)
+
+    /// Whether the step has had its effect, as `gaia.is_done`.
+    package var isDone: Bool {
+        switch self {
+        case .succeeded, .unstorable: true
+        default: false
+        }
+    }
 }
 
 /// A row of `gaia.step`, as an attempt reads it before its first step.
@@ -258,10 +282,10 @@ extension Outcome {
         var outcome = (isUnsafe ? self : suspension ?? self).after(interruption, timeout: timeout)
         if let undoReason {
             let cancelled = Outcome.cancelled(JobCancellation(reason: undoReason).failure)
-            if case .succeeded = outcome { outcome = cancelled }
+            if outcome.isSuccess { outcome = cancelled }
             if case .failed(let failure) = outcome, failure.code == "cancelled", !isUnsafe { outcome = cancelled }
         }
-        if case .succeeded = outcome { return outcome }
+        if outcome.isSuccess { return outcome }
         return unfinished.map { .failed($0.failure) } ?? outcome
     }
 }

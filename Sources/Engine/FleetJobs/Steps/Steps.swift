@@ -23,7 +23,8 @@ extension JobContext {
     ///
     /// If `body` throws and has attempts left, this attempt of the job ends, and the next one runs `body` again. The handler cannot
     /// catch that. After a permanent error or the last attempt, the step throws ``StepError/failed(step:code:message:)``, now and in
-    /// each later attempt.
+    /// each later attempt. If `body` returns a value that cannot be stored, the step is done, and throws
+    /// ``StepError/unstorable(step:reason:)`` in the same way.
     ///
     /// - Parameters:
     ///   - name: identifies the step in its job: 1 to 200 bytes of printable text without a slash. It must not begin with `undo:`.
@@ -73,12 +74,7 @@ extension JobContext {
         let declaration = StepDeclaration(
             name: name, formerly: formerly, isInserted: isInserted, undo: undo?.bound(to: self))
         let (name, output) = try await run(declaration, isRepeatable: isRepeatable, retry: retry) { step in
-            let value = try await body(step)
-            do { return try PayloadCoding.encode(value) } catch {
-                throw StepError.invalid(
-                    "the step '\(step.name)' has a result that cannot be written as JSON; return another value: \(error)"
-                )
-            }
+            try PayloadCoding.output(try await body(step))
         }
         return try Self.decode(output, of: name)
     }

@@ -121,13 +121,16 @@ public struct UpstreamResult: Sendable, Equatable {
     /// Its state now. Without `always` or `onFailure` it is `succeeded`. A dead-lettered job is `discarded`, and a blocked one is
     /// `scheduled`. Nil if the ledger does not have the job.
     public let state: JobState?
-    /// Nil unless the job succeeded. Also nil if retention had removed it before the running job was enqueued.
+    /// Nil unless the job succeeded. Also nil if retention had removed it before the running job was enqueued, or if it has an
+    /// ``outputError``. ``output(as:)`` throws an error that says which.
     public let output: RawJSON?
+    /// If the job has succeeded, but its output could not be stored: why.
+    public let outputError: String?
     /// Its last error, if it has ended without success. The kind is `unsafe` for an indeterminate job, and otherwise `permanent`.
     public let error: JobFailure?
 
-    package init(job: JobIdentity, state: JobState?, output: RawJSON?, code: String? = nil, message: String? = nil) {
-        (self.job, self.state, self.output) = (job, state, output)
+    package init(job: JobIdentity, state: JobState?, output: RawJSON?, outputError: String? = nil, code: String? = nil, message: String? = nil) {
+        (self.job, self.state, self.output, self.outputError) = (job, state, output, outputError)
         error =
             state?.isFinal == true && state != .succeeded
             ? JobFailure(state == .indeterminate ? .unsafe : .permanent, code: code ?? "", message: message ?? "") : nil
@@ -138,8 +141,9 @@ public struct UpstreamResult: Sendable, Equatable {
 
     /// Decodes the output.
     ///
-    /// - Throws: ``WorkflowError/invalid(_:)`` if the job has not succeeded, or if its output is removed or has another form.
+    /// - Throws: ``WorkflowError/invalid(_:)`` if the job has not succeeded, or if its output was not stored, is removed or has another form.
     public func output<Output: Decodable>(as type: Output.Type) throws(WorkflowError) -> Output {
+        if let outputError { throw .invalid("\(job) has succeeded, but its output was not stored: \(outputError)") }
         if state == .succeeded, output == nil {
             throw .invalid("retention has removed the output of \(job); keep the details of its type longer")
         }

@@ -147,9 +147,11 @@ language plpgsql as $$
 declare
     keys pg_catalog.text[];
     outputs pg_catalog.text[];
+    notes pg_catalog.jsonb[];
 begin
     with due as materialized (
-        select locked.row_id, entry.replaced_by, successor.output, successor.claimed_at, successor.people
+        select locked.row_id, entry.replaced_by, successor.output, successor.claimed_at, successor.people,
+            gaia.output_error(successor.state, successor.errors) - 'claimed_at' as note
         from gaia.backlog entry
         left join gaia.job_by_key(entry.subsystem, entry.replaced_by) successor on true
         cross join lateral (
@@ -163,12 +165,12 @@ begin
         update gaia.job set replaced_by = due.replaced_by, claimed_at = due.claimed_at, people = job.people || due.people
         from due
         where job.ctid = row_id
-        returning job.key, due.output
+        returning job.key, due.output, due.note
     )
-    select array_agg(key), array_agg(output) into keys, outputs from marked;
+    select array_agg(key), array_agg(output), array_agg(note) into keys, outputs, notes from marked;
     if keys is null then
         return;
     end if;
     delete from gaia.backlog where key = any (keys) and subsystem = the_subsystem;
-    perform gaia.end_job(the_subsystem, key, 'succeeded', null, output) from unnest(keys, outputs) as replaced (key, output);
+    perform gaia.end_job(the_subsystem, key, 'succeeded', note, output) from unnest(keys, outputs, notes) as replaced (key, output, note);
 end $$;

@@ -41,7 +41,7 @@ package struct Completion: Sendable {
     fileprivate var canBeDeferred: Bool {
         guard hasSteps else { return false }
         switch settlement {
-        case .succeed, .discard, .cancel: return true
+        case .succeed, .succeedWithoutOutput, .discard, .cancel: return true
         case .retry, .snooze, .suspend, .markIndeterminate, .handBack, .awaitLimit: return false
         }
     }
@@ -49,7 +49,7 @@ package struct Completion: Sendable {
     fileprivate var output: String? { if case .succeed(let output) = settlement { output } else { nil } }
 
     fileprivate func error(worker: String) -> String? {
-        settlement.failure?.document(attempt: attempt, worker: workerName ?? worker)
+        settlement.errorDocument(attempt: attempt, worker: workerName ?? worker)
     }
 
     /// Makes a success count only if the ledger is still on the server that has stored the attempt's jobs: see ``EnqueuedJobs``.
@@ -68,7 +68,7 @@ package struct Completion: Sendable {
         guard let (known, isRepeatable, isUndoing) = enqueued, known != server else { return }
         func replacement(_ settlement: Settlement) -> Settlement {
             switch settlement {
-            case .succeed: break
+            case .succeed, .succeedWithoutOutput: break
             case .cancel where isUndoing: break
             // Its jobs cannot start before a later attempt has enqueued them again.
             default: return settlement
@@ -333,7 +333,7 @@ extension FleetStore {
         for completion in completions {
             var (delay, spent) = (Duration?.none, true)
             switch completion.settlement {
-            case .succeed, .discard, .markIndeterminate, .cancel: break
+            case .succeed, .succeedWithoutOutput, .discard, .markIndeterminate, .cancel: break
             case .retry(_, let pause, let spendsAttempt): (delay, spent) = (pause, spendsAttempt)
             case .snooze(let pause): (delay, spent) = (pause, false)
             case .suspend, .handBack, .awaitLimit: spent = false

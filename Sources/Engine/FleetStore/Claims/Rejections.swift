@@ -18,7 +18,7 @@ extension FleetStore {
         let state = try JobState(final: row.state)
         let result = JobResult(
             identity: job, type: message.type, state: state, attempt: row.attempt, finishedAt: row.finishedAt.iso8601,
-            output: row.output, error: state == .succeeded ? nil : row.error)
+            output: row.output, error: row.error)
         return (result, row.isNew)
     }
 

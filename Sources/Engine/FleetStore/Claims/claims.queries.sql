@@ -100,6 +100,17 @@ from (
 ) report
 where job.subsystem = report.subsystem and job.key = report.key and job.token = report.token and job.state = 'running';
 
+-- name: lastProgress :count
+-- Stores the last progress of attempts that have ended, for example in a wait. It follows `SQL.complete` in its transaction, which has
+-- locked the jobs. They no longer run, so a late `SQL.progress` cannot replace it, and gaia.screen_attempt does not see it.
+update gaia.job
+set progress = report.document::jsonb - case when job.erased then 'note' else '' end || jsonb_build_object('at', gaia.time_text(now()))
+from (
+    select * from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @documents::text[]) as given (subsystem, key, token, document)
+    order by subsystem, key
+) report
+where job.subsystem = report.subsystem and job.key = report.key and job.token = report.token and not job.details_removed;
+
 -- name: runAlone :count
 -- Records that the worker will run this job and nothing else. If the worker now crashes, we know that this job caused it.
 update gaia.job set alone = true

@@ -115,4 +115,14 @@ extension FleetStore {
                 subsystems: claims.subsystems, keys: claims.keys, tokens: claims.tokens,
                 documents: progress.map { $0.progress.document }))
     }
+
+    /// The statement that stores the last progress of attempts. It must follow their completions, in the same transaction.
+    package static func notingLast(_ progress: [(claim: ClaimID, progress: JobProgress)]) -> PostgresQuery<Void> {
+        if progress.isEmpty { return .skipped(()) }
+        let claims: [ClaimID] = progress.map { $0.claim }
+        return SQL.lastProgress(
+            subsystems: claims.subsystems, keys: claims.keys, tokens: claims.tokens,
+            documents: progress.map { $0.progress.document }
+        ).map { _ in }
+    }
 }

@@ -104,9 +104,10 @@ begin
     perform the_output::json;
     locked := gaia.job_to_decide(the_subsystem, the_key);
     if gaia.why_ended(locked.state, locked.errors) = 'undecodable-step' and step is not null and the_output is not null then
-        -- The handler could not decode the step's output. Make the step indeterminate again, so that gaia.resolve_step can replace it.
+        -- The step's output does not decode, or was not stored. Make the step indeterminate, so that gaia.resolve_step can replace it.
         update gaia.step set state = 'started', output = null, finished_at = null
-        where key = the_key and subsystem = the_subsystem and name = resolve.step and kind in ('step', 'call') and state = 'succeeded';
+        where key = the_key and subsystem = the_subsystem and name = resolve.step and kind in ('step', 'call')
+          and state in ('succeeded', 'unstorable');
         perform gaia.resolve_step(locked, step, decision, the_output);
         if gaia.retry(the_subsystem, the_key) <> 'retried' then
             raise exception '%/% cannot run again; see: %', the_subsystem, the_key,

@@ -23,6 +23,11 @@ language sql stable as $$ select sha256(convert_to(value, 'UTF8')) $$;
 create or replace function gaia.result_error(errors jsonb) returns jsonb
 language sql immutable as $$ select (errors -> -1) - array['at', 'claimed_at', 'release', 'lost', 'step'] $$;
 
+-- Returns the note that says why a job has succeeded without an output, or null. For example, its handler has returned NaN. The note is
+-- the job's last error, and has a kind that no failure can have: see `UnstorableOutput`.
+create or replace function gaia.output_error(state text, errors jsonb) returns jsonb
+language sql immutable as $$ select case when state = 'succeeded' and errors -> -1 ->> 'kind' = 'output' then errors -> -1 end $$;
+
 -- Builds a command to paste into a shell: replaces each %s with the next word, quoted if needed. `ShellCommand` does the same in Swift.
 create or replace function gaia.shell_command(template text, variadic words text[]) returns text
 language sql immutable as $$

@@ -37,7 +37,7 @@ package final class HistoryRecorder: Sendable {
         func add(to counts: inout HistoryCounts) {
             if let wait = ownership.wait { counts.wait.add(wait) }
             switch settlement {
-            case .succeed:
+            case .succeed, .succeedWithoutOutput:
                 counts.outcomes.succeeded += 1
                 counts.run.add(ran)
             case .retry, .discard, .markIndeterminate: counts.run.add(ran)

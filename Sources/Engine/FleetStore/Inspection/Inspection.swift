@@ -42,6 +42,11 @@ package struct JobRecord: Sendable {
     package let claimedAt: String?
     package let finishedAt: String?
     package internal(set) var output: String?
+    /// If it has succeeded, but its output was not stored: why.
+    package var outputError: String? {
+        guard state == JobState.succeeded.rawValue, output == nil else { return nil }
+        return UnstorableOutput(lastError: RawJSON(unchecked: errors).elements?.last)?.reason
+    }
     /// JSON text: an array of errors, oldest first.
     package internal(set) var errors: String
     /// JSON text: the progress that the handler last reported, and when.

@@ -39,6 +39,7 @@ extension JobRecord {
             json.member("payload", json: payload)
         }
         if let output { json.member("output", json: output) }
+        add("output_error", outputError)
         if level >= .masked { json.member("errors", json: errors) }
         if let progress { json.member("progress", json: progress) }
         json.member("crashes", crashes)

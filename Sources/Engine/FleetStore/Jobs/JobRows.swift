@@ -49,7 +49,7 @@ extension ResultRow {
         }
         return JobResult(
             identity: identity, type: type, state: state, attempt: attempt, finishedAt: finishedAt.iso8601,
-            output: output, error: state == .succeeded ? nil : error)
+            output: output, error: error)
     }
 }
 
@@ -71,7 +71,7 @@ extension JobResult {
         }
         self.init(
             identity: job, type: type, state: state, attempt: attempt, finishedAt: finishedAt.iso8601, output: output,
-            error: state == .succeeded ? nil : error)
+            error: error)
     }
 }
 

@@ -16,6 +16,7 @@ language sql immutable as $$
         when 'discarded' then case (gaia.last_error(errors)).code
             when 'deadline' then 'deadline'::gaia.end_reason
             when 'step.undecodable' then 'undecodable-step'
+            when 'step.unstorable' then 'undecodable-step'
             when 'expired' then case when (gaia.last_error(errors)).worker <> '' then 'other' else 'expired'::gaia.end_reason end
             when 'cycle' then case when (gaia.last_error(errors)).worker <> '' then 'other' else 'cycle'::gaia.end_reason end
             else 'other' end

@@ -115,6 +115,7 @@ create table gaia.job (
     -- when it starts to check whether the message is lost. A claim clears it. See gaia.queue.
     message_seen_at timestamptz,
 
+    -- A job that has succeeded has no output if retention has removed it, or if it could not be stored: see gaia.output_error.
     output text,
     -- The failed attempts: kind, code, message, attempt, worker, at. An entry that ended a running attempt also has gaia.claim_note.
     -- `step` names the step that the error has come from, or that an operator has resolved.

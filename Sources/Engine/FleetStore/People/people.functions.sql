@@ -79,7 +79,8 @@ end $$;
 -- Returns what a step may keep of an erased job's result: an error without its message, or JSON null in place of an output.
 create or replace function gaia.erased_output(step_state text, output text) returns text
 language sql immutable as $$
-    select case when step_state in ('failed', 'retrying') then (output::jsonb || '{"message": "(erased)"}')::text else 'null' end
+    select case when step_state in ('failed', 'retrying', 'unstorable') then (output::jsonb || '{"message": "(erased)"}')::text
+        else 'null' end
 $$;
 
 -- Whether the payload `given` matches the `stored` payload of an erased job, ignoring erased people. If nothing is left of the stored

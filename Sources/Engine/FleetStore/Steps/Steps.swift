@@ -100,12 +100,21 @@ package final class StepStore: Sendable {
     )
         async throws -> WrittenStep
     {
-        if let flaw = write.flaw(step: name, outputBytesMax: outputBytesMax) {
-            return WrittenStep(answer: "invalid", result: flaw)
+        if let flaw = StepLimit.flaw(inName: name) { return WrittenStep(answer: "invalid", result: flaw) }
+        let (limited, given) = write.limited(to: outputBytesMax, options)
+        do {
+            return try await submit((claim, name, limited, given, sender, server))
+        } catch let error as PostgresError where DatabaseFault.isData(error) {
+            // The body has run, so the ledger must learn that, even if it does not take the result.
+            let flaw = UnstorableOutput(refusal: error.message)
+            guard let (bare, explained) = limited.withoutOutput(because: flaw, given) else { throw error }
+            return try await submit((claim, name, bare, explained, sender, server))
         }
-        let request = (claim, name, write, options, sender, server)
-        return try await Task {
-            if write.isSentAlone { return try await retryingOnce { try await self.writeAlone(request) } }
+    }
+
+    private func submit(_ request: Request) async throws -> WrittenStep {
+        try await Task {
+            if request.write.isSentAlone { return try await retryingOnce { try await self.writeAlone(request) } }
             return try await merger.send(request, together: writeTogether, alone: writeAlone)
         }.value
     }
@@ -139,7 +148,7 @@ extension StepWrite {
     var endsBody: Bool {
         switch self {
         case .record, .fail: true
-        case .start, .forget, .sleep, .signal, .call, .declare, .skip, .stop, .resume, .first: false
+        case .start, .forget, .sleep, .sleepUntil, .signal, .call, .declare, .skip, .stop, .resume, .first: false
         }
     }
 }
@@ -167,10 +176,7 @@ extension StepAnswer {
             self = .invalid(
                 "the step '\(name)' has called a job whose output retention has removed; call one with another key, "
                     + "then repeat the step")
-        case "too-large":
-            self = .invalid(
-                "the result of the step '\(name)' exceeds the limit of \(StepLimit.totalBytes) bytes for the results of a job; "
-                    + "send or return references instead, then repeat the step")
+        case "unstorable": self = .unstorable(reason: RawJSON(unchecked: result ?? "{}")["message"]?.string ?? "")
         default: throw UnknownState(name: answer)
         }
     }

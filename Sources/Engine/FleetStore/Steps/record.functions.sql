@@ -12,7 +12,7 @@ language sql stable as $$ select * from gaia.step where child_subsystem = the_su
 
 -- Whether a step has had its effect. Its result may be gone.
 create or replace function gaia.is_done(step gaia.step) returns boolean
-language sql immutable as $$ select step.state in ('succeeded', 'erased', 'too-large', 'removed') $$;
+language sql immutable as $$ select step.state in ('succeeded', 'erased', 'unstorable', 'removed') $$;
 
 -- Whether a step may have had its effect, although it has no result. Do not ask this about a step that an attempt is running now.
 create or replace function gaia.is_uncertain(step gaia.step) returns boolean
@@ -105,7 +105,7 @@ end $$;
 create or replace function gaia.undecodable_signal(job gaia.job) returns setof gaia.step
 language sql stable as $$
     select * from gaia.step_by_name(job.subsystem, job.key, (gaia.last_error(job.errors)).step) step
-    where gaia.why_ended(job.state, job.errors) = 'undecodable-step' and step.kind = 'signal' and step.state = 'succeeded'
+    where gaia.why_ended(job.state, job.errors) = 'undecodable-step' and step.kind = 'signal' and step.state in ('succeeded', 'unstorable')
 $$;
 
 -- Returns the first step that has failed in the job's current attempt and has attempts left. It decides how that attempt ends.
@@ -138,8 +138,8 @@ begin
         when step.state = 'removed' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
             'the step ''%s'' has called a job whose output retention has removed; call one with another key, '
             'then repeat the step', step.name))::text
-        when step.state = 'too-large' then ',"error":' || json_build_object('code', 'step.invalid', 'message', format(
-            'the result of the step ''%s'' exceeds the limit of %s bytes for the results of a job; send or return references instead, '
-            'then repeat the step', step.name, (gaia.step_limits()).total_bytes))::text
+        when step.state = 'unstorable' then ',"error":' || json_build_object('code', 'step.unstorable', 'message', format(
+            'the step ''%s'' is done, but its result was not stored: %s', step.name, step.output::json ->> 'message'),
+            'cause', step.output::json)::text
         else '' end || '}')::json;
 end $$;

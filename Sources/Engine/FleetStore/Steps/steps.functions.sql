@@ -35,8 +35,32 @@ language sql immutable as $$ select value @? 'strict $.**{100} ? (@.type() == "a
 create or replace function gaia.start_afresh(locked gaia.job) returns void
 language sql as $$ update gaia.job set attempt = 1, aged_from = now() where subsystem = locked.subsystem and key = locked.key $$;
 
+-- Returns what an 'unstorable' step has in place of its result. The reason completes the sentence "the result was not stored: …".
+create or replace function gaia.unstorable_result(reason text) returns text
+language sql immutable as $$ select '{"message":' || to_json(left(reason, 1000))::text || '}' $$;
+
+create or replace function gaia.total_size_reason() returns text
+language sql immutable as $$
+    select 'it exceeds the limit of ' || (gaia.step_limits()).total_bytes::text
+        || ' bytes for the results of a job; store them elsewhere, and return references'
+$$;
+
+-- Returns why the result of a step is too large for a locked job, or null. Its body has run, so we record the step all the same.
+-- A step that has begun must be able to finish, and so must an undo. So they have `is_favoured`, which doubles the job's size limit.
+create or replace function gaia.flaw_in_result(locked gaia.job, value text, is_favoured boolean) returns text
+language plpgsql stable as $$
+declare
+    limits constant pg_catalog.record := gaia.step_limits();
+begin
+    return case
+        when octet_length(value) > limits.output_bytes then format(
+            'it has %s bytes, and the limit is %s; store it elsewhere, and return a reference', octet_length(value), limits.output_bytes)
+        when value <> 'null' and locked.step_bytes + octet_length(value) > limits.total_bytes * (1 + is_favoured::integer)
+            then gaia.total_size_reason() end;
+end $$;
+
 -- Validates a request to write a step, and returns an error message or null. `stored` is the step's current row, if it has one.
--- `is_new` is true if the step begins with this request.
+-- `is_new` is true if the step begins with this request. `bytes` is the size of its error. For results, see gaia.flaw_in_result.
 create or replace function gaia.flaw_in_step(
     locked gaia.job, stored gaia.step, is_new boolean, verb text, the_kind text, the_name text, value text, bytes integer, time_ms bigint,
     options jsonb)
@@ -70,15 +94,15 @@ begin
             'cannot wait for a signal, because the job is debounced and can be replaced; wait in a job that it enqueues'
         when the_kind not in ('step', 'all') and not locked.repeatable then
             'cannot wait, because the job is not repeatable and would start again; make the job repeatable, and mark single steps instead'
-        when bytes > limits.output_bytes then format(
-            'has a result of %s bytes, and the limit is %s; store it elsewhere, and return a reference', bytes, limits.output_bytes)
-        when verb = 'sleep' and time_ms is null or time_ms < 0 or the_kind <> 'step' and time_ms > gaia.to_ms('3660 days')
-            then 'needs a time from 0 to 10 years'
+        when (case when verb = 'sleep' then value::bigint end) > gaia.to_ms(now() + '3660 days' - to_timestamp(0))
+            then 'needs a time that is at most 10 years from now'
+        when verb = 'sleep' and time_ms is null and value is null or time_ms < 0
+            or the_kind <> 'step' and time_ms > gaia.to_ms('3660 days') then 'needs a time from 0 to 10 years'
         -- A step that has begun must be able to finish, and so must an undo. So we refuse them only beyond twice the job's size limit.
         when (not is_new or is_undo) and (bytes = 0 or locked.step_bytes + bytes <= 2 * limits.total_bytes) then null
         when stored.number is null and locked.steps >= limits.steps
             then format('is one more than the limit of %s steps for a job; go on in a new job', limits.steps)
-        when locked.step_bytes + bytes > limits.total_bytes then format(
+        when verb <> 'record' and locked.step_bytes + bytes > limits.total_bytes then format(
             'exceeds the limit of %s bytes for the results of a job; store them elsewhere, and return references', limits.total_bytes)
         end);
 end $$;
@@ -98,7 +122,7 @@ begin
     if verb <> 'fail' then
         perform gaia.start_afresh(locked);
     end if;
-    return case when verb = 'record' and stored.state <> 'failed' and stored.token = locked.token
+    return case when verb = 'record' and stored.state not in ('failed', 'unstorable') and stored.token = locked.token
         and not gaia.is_same_json(stored.output, value) then 'repeated' else stored.state end;
 end $$;
 
@@ -227,14 +251,14 @@ begin
         elsif verb = 'fail' then
             step := gaia.failed_step(locked, step, value, options);
         else
-            step.state := 'succeeded';
-            step.output := value;
+            step.state := case when options ->> 'output_error' is null then 'succeeded' else 'unstorable' end;
+            step.output := case step.state when 'succeeded' then value else gaia.unstorable_result(options ->> 'output_error') end;
             step.is_in_doubt := false;
             -- 'record' arrives after the step has run, so it started `time_ms` ago, but not before the claim. 1e13 prevents an overflow.
             step.started_at := case when has_begun then step.started_at else least(
                 step.started_at, now() - least(gaia.from_ms(least(coalesce(time_ms, 0), 1e13)), now() - locked.claimed_at)) end;
         end if;
-        if step.state in ('succeeded', 'failed') then
+        if step.state in ('succeeded', 'unstorable', 'failed') then
             step.finished_at := now();
             step.steps_before := greatest(locked.steps_begun, step.began);
         end if;
@@ -301,7 +325,7 @@ end $$;
 --   'start'    a number                                                   announces a step that must not run twice, or that has an undo
 --   'forget'   the same number                                            takes that 'start' back: the step has had no effect
 --   'fail'     the error                                                  the body has thrown: see gaia.failed_step
---   'sleep'                                   how long
+--   'sleep'    its end in ms since 1970, or   how long
 --   'signal'   the name of the signal         the longest wait, or null
 --   'call'     a job document
 --   'declare'                                                             a deploy has given a recorded step an undo
@@ -310,8 +334,9 @@ end $$;
 --   'resume'                                                              that branch has returned in a replay
 --   'first'    the names of the waits                                     picks the wait that was over first
 --
--- `options` is null, or JSON with any of the members undo, repeatable (for 'start'), within, and for 'fail' attempts, backoff and
--- had_no_effect. `answer` is the state of the step, with its `result`. Otherwise nothing was written, and `answer` is
+-- `options` is null, or JSON with any of the members undo, repeatable (for 'start'), within, output_error (for 'record': why the
+-- step has no result), and for 'fail' attempts, backoff and had_no_effect.
+-- `answer` is the state of the step, with its `result`. Otherwise nothing was written, and `answer` is
 -- - 'forgotten', after 'forget';
 -- - 'repeated': this attempt has recorded another output, which is in `result`;
 -- - 'stale': the token no longer owns the job. That is also the answer if 'start' has made the job indeterminate: see gaia.job_changed;
@@ -323,8 +348,8 @@ create or replace function gaia.write_step(
     options text default null, out answer text, out result text)
 language plpgsql as $$
 declare
-    bytes constant integer := case when verb in ('record', 'fail') then octet_length(value) else 0 end;
-    given constant pg_catalog.jsonb := options::jsonb;
+    bytes constant integer := case when verb = 'fail' then octet_length(value) else 0 end;
+    given pg_catalog.jsonb := options::jsonb;
     the_kind pg_catalog.text;
     locked gaia.job;
     stored gaia.step;
@@ -366,6 +391,12 @@ begin
         perform gaia.forget_step(locked, stored, value::bigint);
         answer := 'forgotten';
     elsif the_kind = 'step' then
+        if verb = 'record' then
+            result := gaia.flaw_in_result(locked, value, not is_new or starts_with(the_name, 'undo:'));
+        end if;
+        if result is not null then
+            given := coalesce(given, '{}') || jsonb_build_object('output_error', result);
+        end if;
         select * into answer, result from gaia.write_body(locked, stored, verb, the_name, value, time_ms, given);
     else
         select * into answer, result from gaia.write_wait(locked, stored, is_new, verb, the_name, value, time_ms, given);
@@ -409,6 +440,10 @@ begin
     if written.answer = 'stale' then
         raise exception 'the step ''%'' was not recorded: the token % no longer owns %', name, token, job
             using errcode = 'object_not_in_prerequisite_state', hint = 'roll back, and stop working on this job';
+    elsif written.answer = 'unstorable' then
+        -- The error takes the caller's writes back, so no work is done that would be repeated.
+        raise exception 'the result of the step ''%'' cannot be stored: %', name, written.result::json ->> 'message'
+            using errcode = 'invalid_parameter_value';
     elsif written.answer <> 'succeeded' then
         raise exception '%', written.result using errcode = 'invalid_parameter_value';
     end if;

@@ -21,11 +21,11 @@ create table gaia.step (
     -- 'again': the step must run again, for example after a retry. It is not a new step: see gaia.is_guarded.
     -- 'skipped': it had no result, and the job goes on without it. If the handler still reaches it, it runs again.
     -- 'erased': it had succeeded, and its output was erased with a person.
-    -- 'too-large': the result of this wait would exceed the job's size limit for step results.
+    -- 'unstorable': it has had its effect, but its result could not be stored. `output` has the reason: see gaia.unstorable_result.
     -- 'removed': its child had succeeded long before the call, and retention had removed the output.
     state text not null check (state in (
         'running', 'started', 'retrying', 'waiting', 'succeeded', 'failed', 'timed-out', 'withdrawn', 'again', 'skipped', 'erased',
-        'too-large', 'removed')),
+        'unstorable', 'removed')),
     -- The job's `steps_begun` when this step last began, and when it ended: see gaia.followers. `began` is 0 for a group, and for a step
     -- that was undone and has not run again.
     began integer not null default 0,

@@ -55,8 +55,10 @@ begin
               and not exists (select from gaia.steps_of(locked.subsystem, locked.key) where is_stopping);
             continue;
         elsif wait.kind = 'call' then
-            select case when child.state <> 'succeeded' then 'failed' when child.details_removed then 'removed' else child.state end,
-                case child.state when 'succeeded' then child.output
+            select case when child.state <> 'succeeded' then 'failed' when gaia.output_error(child.state, child.errors) is not null
+                    then 'unstorable' when child.details_removed then 'removed' else child.state end,
+                case child.state when 'succeeded'
+                    then coalesce(child.output, gaia.unstorable_result(gaia.output_error(child.state, child.errors) ->> 'message'))
                     else (gaia.result_error(child.errors) || jsonb_build_object('state', child.state))::text end,
                 gaia.is_erased(child), wait.undo is not null and gaia.leaves_doubt(child)
             into wait.state, wait.output, is_erased, wait.is_in_doubt
@@ -97,9 +99,9 @@ begin
             continue when wait.until > now();
             wait.state := 'succeeded';
         end if;
-        if locked.step_bytes + bytes + octet_length(wait.output) > (gaia.step_limits()).total_bytes then
-            wait.state := 'too-large';
-            wait.output := null;
+        if wait.state = 'succeeded' and locked.step_bytes + bytes + octet_length(wait.output) > (gaia.step_limits()).total_bytes then
+            wait.state := 'unstorable';
+            wait.output := gaia.unstorable_result(gaia.total_size_reason());
         end if;
         update gaia.step
         set state = wait.state, output = wait.output, finished_at = now(), steps_before = greatest(locked.steps_begun, wait.began),
@@ -160,7 +162,9 @@ begin
         end if;
         wait.state := 'waiting';
         wait.signal := the_signal;
-        wait.until := coalesce(case when verb = 'sleep' and stored.kind = 'sleep' then stored.until end,
+        -- After a retry, a sleep for a duration keeps its end. One until a time takes the time again, because the payload can be new.
+        wait.until := coalesce(case when verb = 'sleep' then to_timestamp(0) + gaia.from_ms(value::bigint) end,
+            case when verb = 'sleep' and stored.kind = 'sleep' then stored.until end,
             case when verb <> 'call' then now() + gaia.from_ms(time_ms) end);
         perform gaia.store_step(locked, stored, wait);
     end if;

@@ -211,7 +211,7 @@ package final class LedgerWorkflows: Sendable {
         let job = JobIdentity(subsystem: row.subsystem, key: row.key)
         return UpstreamResult(
             job: job, state: row.state.flatMap(JobState.init(rawValue:)),
-            output: row.output.map(RawJSON.init(unchecked:)),
+            output: row.output.map(RawJSON.init(unchecked:)), outputError: row.outputError,
             code: row.isMessage ? "dead-lettered" : row.code,
             message: row.isMessage
                 ? "its message was dead-lettered; see: \(shell: "gaia dead show \(job)")" : row.message)

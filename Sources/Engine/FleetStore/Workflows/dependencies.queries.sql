@@ -46,11 +46,12 @@ select gaia.fan_out(
     the_step => @step);
 
 -- name: upstreamResults :many
--- null: state, output, code, message
+-- null: state, output, output_error, code, message
 -- Lists a page of a job's upstream jobs, with their outputs. We report a dead-lettered job as discarded.
 select upstream_subsystem as subsystem, upstream_key as key,
     coalesce(job.state, (select 'discarded' from gaia.dead_letter_by_key(upstream_subsystem, upstream_key))) as state,
-    job.output, (gaia.last_error(job.errors)).code, (gaia.last_error(job.errors)).message, job.state is null as is_message
+    job.output, gaia.output_error(job.state, job.errors) ->> 'message' as output_error, (gaia.last_error(job.errors)).code,
+    (gaia.last_error(job.errors)).message, job.state is null as is_message
 from (
     select upstream_subsystem, upstream_key from gaia.dependency
     where subsystem = @subsystem and key = @key and (upstream_subsystem, upstream_key) >= (@first_subsystem, @first_key) and not is_call
@@ -62,15 +63,15 @@ order by upstream_subsystem, upstream_key;
 
 -- name: upstreamFailures :many
 -- returns: SQL.UpstreamResultsRow
--- null: output, code, message
+-- null: output, output_error, code, message
 -- Lists the direct and indirect upstream jobs of a job that ended without success. Cancelled ones come last.
 with recursive earlier (subsystem, key) as (
     select upstream_subsystem, upstream_key from gaia.pending_dependencies_of(@subsystem::text || '/' || @key::text) where not is_call
     union
     select upstream_subsystem, upstream_key from earlier, gaia.pending_dependencies_of(earlier.subsystem || '/' || earlier.key)
 )
-select earlier.subsystem, earlier.key, coalesce(job.state, 'discarded') as state, null::text as output, (gaia.last_error(job.errors)).code,
-    (gaia.last_error(job.errors)).message, job.state is null as is_message
+select earlier.subsystem, earlier.key, coalesce(job.state, 'discarded') as state, null::text as output, null::text as output_error,
+    (gaia.last_error(job.errors)).code, (gaia.last_error(job.errors)).message, job.state is null as is_message
 from earlier left join gaia.job_by_key(earlier.subsystem, earlier.key) job on true
 where job.state in ('discarded', 'indeterminate', 'cancelled') and not gaia.is_not_needed(job.state, job.errors)
    or job.state is null and exists (select from gaia.dead_letter_by_key(earlier.subsystem, earlier.key))

@@ -45,12 +45,10 @@ package struct RunningJobs: Sendable {
         var interruptedAt: ContinuousClock.Instant?
         /// Whether its handler has ended. Its outcome waits to be written to the ledger.
         package var isSettled = false
-        var progress: JobProgress?
     }
 
     package private(set) var entries: [JobIdentity: Entry] = [:]
     private var lastRun: UInt64 = 0
-    private var hasProgress = false
 
     package var isEmpty: Bool { entries.isEmpty }
     /// The number of jobs whose outcome is not decided yet.
@@ -180,28 +178,6 @@ package struct RunningJobs: Sendable {
             interrupted.append(run)
         }
         return interrupted.inOrder
-    }
-
-    // MARK: Progress
-
-    /// Stores the latest progress that a handler reported, until ``takeProgress()`` collects it.
-    package mutating func note(_ progress: JobProgress, of run: Run) {
-        guard let entry = entries[run.identity], entry.run === run, !entry.isSettled else { return }
-        entries[run.identity]?.progress = progress
-        hasProgress = true
-    }
-
-    /// The progress that was reported since the last call.
-    package mutating func takeProgress() -> [(run: Run, progress: JobProgress)] {
-        guard hasProgress else { return [] }
-        hasProgress = false
-        var taken: [(run: Run, progress: JobProgress)] = []
-        for (identity, entry) in entries {
-            guard let progress = entry.progress else { continue }
-            taken.append((entry.run, progress))
-            entries[identity]?.progress = nil
-        }
-        return taken
     }
 }
 

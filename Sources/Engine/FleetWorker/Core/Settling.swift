@@ -98,23 +98,28 @@ extension WorkerCore {
         publishing.add(publications)
     }
 
-    /// The ledger cannot store this outcome, so the job is discarded. If that cannot be stored either, the message goes to
-    /// `gaia.dead`. Otherwise it would stay here, or be redelivered, forever.
+    /// The ledger cannot store this outcome, so we try one that asks less of it. A job that has succeeded loses only its output.
+    /// Any other job is discarded. If that cannot be stored either, the message goes to `gaia.dead`. Otherwise it would stay here, or
+    /// be redelivered, forever.
     mutating func unstorable(_ settled: SettledRun, _ reason: String) {
         let run = settled.run
+        let replacement: Settlement
+        switch settled.settlement {
+        case .succeed: replacement = .succeedWithoutOutput(reason: UnstorableOutput(refusal: reason).reason)
+        case .succeedWithoutOutput where !run.isRepeatable:
+            let message = "the handler has succeeded, but the database refuses to store that: \(reason)"
+            replacement = .markIndeterminate(JobFailure(.unsafe, code: "outcome.unstorable", message: message))
         // A long job has no message to dead-letter, so its failure is first replaced by one that can be stored.
-        if case .discard(let failure) = settled.settlement,
-            running.entries[run.identity]?.tag != nil || failure.code == "output.unstorable"
-        {
+        case .discard(let failure) where running.entries[run.identity]?.tag != nil || failure.code == "outcome.unstorable":
             guard let tag = running.remove(run) else { return }
             var delivery = run.arrival.whole
             delivery.tag = tag.message ?? delivery.tag
             let why = "the outcome of this job cannot be stored in the ledger: \(reason)"
             refusals.add(RejectedDelivery(delivery, Rejection(.malformed, why), tag: tag))
-        } else {
-            let failure = JobFailure(.permanent, code: "output.unstorable", message: reason)
-            let completion = run.completion(.discard(failure), number: settled.attempt)
-            settledRuns.add(SettledRun(run: run, ended: settled.ended, completion: completion))
+            return
+        default: replacement = .discard(JobFailure(.permanent, code: "outcome.unstorable", message: reason))
         }
+        let completion = run.completion(replacement, number: settled.attempt)
+        settledRuns.add(SettledRun(run: run, ended: settled.ended, completion: completion))
     }
 }

@@ -70,7 +70,6 @@ package struct WorkerCore: Sendable {
         case refused([RejectedDelivery])
         /// A handler has ended.
         case ended(Run, Outcome)
-        case progressed(Run, JobProgress)
         case answered(Response)
         case unanswered(Request, RequestFailure)
         /// `areKept`: the ledger has the results and replies that were refused, so that the leader repeats them.
@@ -206,7 +205,6 @@ package struct WorkerCore: Sendable {
         case .ended(let run, let outcome):
             settle(run, outcome)
             intake.release(run.identity.subsystem)
-        case .progressed(let run, let progress): running.note(progress, of: run)
         case .answered(let answer):
             database.answered(at: now)
             handleResponse(answer)

@@ -50,6 +50,10 @@ extension DashboardPages {
             record.areDetailsRemoved
             ? "<p class='hint'>Removed by retention, with the result.</p>"
             : "\(document(record.payload))\(if: canRetry && !isHidden, editor(record))"
+        var noResult: HTML = ""
+        if let reason = record.outputError {
+            noResult = .section("Result", "<p class='hint'>Not stored: \(reason, max: 1_000)</p>")
+        }
         let undecodable = try await RetryAdvice(store: store, namesCommands: false)
             .stepToResolveAgain(of: record.identity)
         let repair: HTML = isOperator ? "\(with: undecodable, { resultForm(record, step: $0) })" : ""
@@ -85,7 +89,7 @@ extension DashboardPages {
                 \(bars)\(for: added, { $0 })\(if: canRetry, repeatForm(record))\(unreadSignals(of: record))
                 \(signals)\(log)\(for: tree.parts, { HTML.section($0.title, .tree($0.lines)) })
                 <div class='columns'><div>\(HTML.section("Events", events(explanation)))</div>
-                <div>\(HTML.section("Payload", aside: whole, payload))\(with: record.output, { .section("Result", document($0)) })
+                <div>\(HTML.section("Payload", aside: whole, payload))\(with: record.output, { .section("Result", document($0)) })\(noResult)
                 \(HTML.section("Details", details(record)))</div></div>
                 \(activity(actions))
                 """)

@@ -22,7 +22,7 @@ private enum StepAction: String, CaseIterable {
         return switch self {
         case .record:
             step.described("Records the result of a step.").adding(optional: [
-                "output": .any("Any JSON, at most `limits.output_bytes`."),
+                "output": .returnedValue, "output_error": .outputError,
                 "took_ms": .integer("How long the step took.", in: 0...Int(JobDocument.delayMax.milliseconds)),
                 "enqueued_on": .enqueuedOn, "undo": .undo, "within": within,
             ]).acceptingNull
@@ -49,9 +49,10 @@ private enum StepAction: String, CaseIterable {
                 ]
             ).acceptingNull
         case .sleep:
-            step.described("Waits for a time.").adding(required: [
-                "for_ms": .integer("Counts from the first request.", in: 0...Int(JobDocument.delayMax.milliseconds))
-            ])
+            step.described("Waits for a duration, or until a time. Give either `for_ms` or `until`.").adding(optional: [
+                "for_ms": .integer("Counts from the first request.", in: 0...Int(JobDocument.delayMax.milliseconds)),
+                "until": .string("An RFC 3339 time, on the database's clock. One in the past does not wait."),
+            ]).acceptingNull
         case .signal:
             step.described("Waits for a signal.").adding(optional: [
                 "signal": .stepName.described("The default is the name of the step."),
@@ -130,7 +131,16 @@ extension ContextAPI {
                 throw InvalidJobDocument("the kind 'unsafe' says that the effect is unknown; remove 'had_no_effect'")
             }
             write = .fail(failure)
-        case .sleep: write = .sleep(try body.required("for_ms", time))
+        case .sleep:
+            switch (try time("for_ms"), try body.string("until")) {
+            case (let duration?, nil): write = .sleep(duration)
+            case (nil, let text?):
+                guard let date = RFC3339.date(text), let end = WallClock.milliseconds(at: date) else {
+                    throw InvalidJobDocument("'until' must be an RFC 3339 time such as 2026-01-31T08:00:00Z")
+                }
+                write = .sleepUntil(milliseconds: end)
+            default: throw InvalidJobDocument("the action 'sleep' needs either 'for_ms' or 'until'")
+            }
         case .signal:
             let signal = try body.string("signal") ?? name
             if let flaw = StepLimit.flaw(inName: signal) { throw Self.invalid(flaw) }
@@ -253,6 +263,7 @@ extension DocumentFields {
         options.isRepeatable = try flag("repeatable") ?? false
         options.hadNoEffect = try flag("had_no_effect") ?? false
         options.attemptsMax = try integer("attempts", 1...RetryPolicy.attemptsCeiling)
+        options.outputError = try outputError()?.reason
         options.within = try string("within")
         if let within = options.within, let flaw = StepLimit.flaw(inName: within) {
             throw InvalidJobDocument("'within': \(flaw)")

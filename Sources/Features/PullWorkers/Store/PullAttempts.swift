@@ -77,7 +77,7 @@ package struct PulledAttempt: EndingAttempt, Sendable {
         if isOverdue, interruption == nil, stepRetry != nil || isLastFailure { interruption = .deadline }
         let reason = failure?.message ?? (hasStartedFailed ? "its body has failed" : "its attempt has ended")
         // After a failure or a release, a step beside the wait may have no result. The wait may depend on that step.
-        let mustWait = if case .succeeded = outcome { isWaiting == true } else { false }
+        let mustWait = outcome.isSuccess && isWaiting == true
         // No handler can turn the error of a step into something else, such as a success.
         var suspension: Outcome? = stepRetry
         if suspension == nil, mustWait { suspension = .suspended }
@@ -152,6 +152,14 @@ package enum PullReceipt: Sendable {
         case .repeated(let state, _): state
         case .stale: nil
         }
+    }
+
+    /// Why the output was not stored, if this call has written a success without it.
+    var outputError: String? {
+        guard case .written(_, let completion, _, _) = self,
+            case .succeedWithoutOutput(let reason) = completion.deferred ?? completion.settlement
+        else { return nil }
+        return reason
     }
 
     /// What is left to settle.

@@ -202,6 +202,7 @@ extension JSONSchema {
             "claimed_at": .string(),
             "finished_at": .string(), "payload": .any(),
             "output": .any("The return value of the handler, if the job succeeded."),
+            "output_error": .string("Instead of `output`: the job has succeeded, but its output was not stored, for this reason."),
             "details_removed": .boolean("Retention has removed its payload, output, progress, steps and log."),
             "errors": .array(
                 of: .object(
@@ -231,7 +232,7 @@ extension JSONSchema {
             "state": .choice(
                 [
                     "running", "started", "retrying", "waiting", "succeeded", "failed", "timed-out", "withdrawn",
-                    "again", "skipped", "erased", "too-large", "removed",
+                    "again", "skipped", "erased", "unstorable", "removed",
                 ],
                 "`started`: it must not be repeated, and has no result. `again`: a retry runs it again."),
             "started_at": .string(),

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, Literal
 from weakref import WeakSet
 
+from . import values
 from .connection import OwnThread, in_thread, log, to_json
 from .enqueued import EnqueuedJobs
 from .errors import Busy, Cancelled, Failure, FleetError, Snooze, StepError, StepFailed, Stopped, Suspended
@@ -55,6 +56,23 @@ class Outcome:
 
 def failed(kind: str, code: str, message: str, **members: Any) -> Outcome:
     return Outcome("fail", {"kind": text(kind), "code": text(code), "message": message[:2000], **members})
+
+
+@dataclass(frozen=True)
+class Unstorable:
+    """A handler returns this if it has found out itself that its value is not JSON data."""
+
+    reason: str
+
+
+def result_members(kind: Any, value: Any, place: str) -> dict[str, Any]:
+    """What a handler or a step has returned, as `output`, or else `output_error`. Its work is done, so this never fails."""
+    if isinstance(value, Unstorable):
+        return {"output_error": value.reason[:1000]}
+    try:
+        return {"output": values.encode(kind, value, place, values.RESULT_DEPTH_MAX)}
+    except BaseException as error:  # Serializers can raise anything.
+        return {"output_error": text(error)[:1000]}
 
 
 def text(value: object) -> str:
@@ -224,7 +242,8 @@ class Attempt:
         if isinstance(error, Failure | StepFailed):  # A step's failure is recorded only if its outcome is known.
             return True
         # A refused step has had no effect, unless its body has run: for example, its result was too large to record.
-        return isinstance(error, StepError) and error.code.startswith("step.") and not self.unrecorded_steps
+        is_refusal = isinstance(error, StepError) and error.code.startswith("step.") and error.code != "step.unstorable"
+        return is_refusal and not self.unrecorded_steps
 
     def outcome_of(self, error: BaseException) -> Outcome:
         """Decides as a Swift worker does. The server adds the rules for cancelled jobs and for at-most-once steps."""

@@ -250,6 +250,8 @@ class Child:
         with self.lock:
             del self.jobs[job.slot]
             self.plain_count -= not job.attempt.definition.is_async
+            if job.attempt.progress is not job.sent_progress:
+                self.updates.append((job.slot, "progress", job.attempt.progress, {}, False, False))
             self.updates.append(
                 (job.slot, outcome.verb, outcome.members, job.attempt.take_lines(), is_stopped, outcome.is_logged)
             )

@@ -362,6 +362,8 @@ class Handle(Generic[R]):
             # Another job may have taken the key while this one was in the broker. If so, a repeat raises `key_conflict`.
             self.fleet.connection.request("POST", "/v1/jobs", self.sent.document)
         if record["state"] == "succeeded":
+            if (reason := record.get("output_error")) is not None:
+                raise FleetError(410, "output.unstorable", f"{self.id} has succeeded, but its output was not stored: {reason}")
             if record.get("details_removed"):
                 raise FleetError(410, "details_removed", f"{self.id} has succeeded, but retention has removed its output")
             if not {"output", "errors"} & record.keys():

@@ -4,7 +4,7 @@ import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, TypeAlias, TypeVar, TypeVarTuple, Unpack, cast, overload
 
@@ -30,7 +30,10 @@ CHILDREN_PER_REQUEST = 500
 
 @dataclass(frozen=True)
 class Upstream:
-    """A job that this one has waited for. `output` is JSON data, and `error` has a `code` and a `message`."""
+    """A job that this one has waited for. `output` is JSON data, and `error` has a `code` and a `message`.
+
+    If the job's output could not be stored, `output` raises StepError with the reason.
+    """
 
     id: str
     state: str | None
@@ -47,7 +50,23 @@ class Upstream:
             raise StepError("workflow.invalid", f"{self.id} has an output of another type: {error}") from error
 
 
+class _WithoutOutput(Upstream):
+    """It has succeeded, but its output was not stored. A handler that needs only its state can still go on."""
+
+    def __init__(self, job: str, reason: str) -> None:
+        vars(self).update(id=job, state="succeeded", error=None, _reason=reason)
+
+    @property
+    def output(self) -> Any:
+        raise StepError("workflow.invalid", f"{self.id} has succeeded, but its output was not stored: {vars(self)['_reason']}")
+
+    def __repr__(self) -> str:
+        return f"Upstream(id={self.id!r}, state='succeeded', without an output)"
+
+
 def _upstream(job: dict[str, Any]) -> Upstream:
+    if "output_error" in job:
+        return _WithoutOutput(job["id"], job["output_error"])
     if job.get("details_removed"):
         raise StepError("workflow.invalid", f"retention has removed the output of {job['id']}")
     return Upstream(job["id"], job.get("state"), job.get("output"), job.get("error"))
@@ -86,6 +105,10 @@ class PlainJob(JobFacts):
     def sleep(self, name: str, duration: timedelta, *, formerly: str | None = None, inserted: bool = False) -> None:
         """Ends the attempt, and continues here after `duration`."""
         finish(self._steps.sleep(name, duration, formerly, inserted))
+
+    def sleep_until(self, name: str, time: datetime, *, formerly: str | None = None, inserted: bool = False) -> None:
+        """Ends the attempt, and continues here at `time`, on the database's clock. A time in the past does not wait."""
+        finish(self._steps.sleep_until(name, time, formerly, inserted))
 
     def signal(
         self,
@@ -312,6 +335,9 @@ class Job(JobFacts):
 
     async def sleep(self, name: str, duration: timedelta, *, formerly: str | None = None, inserted: bool = False) -> None:
         await self._steps.sleep(name, duration, formerly, inserted)
+
+    async def sleep_until(self, name: str, time: datetime, *, formerly: str | None = None, inserted: bool = False) -> None:
+        await self._steps.sleep_until(name, time, formerly, inserted)
 
     async def signal(
         self,

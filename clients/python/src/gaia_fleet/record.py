@@ -10,7 +10,7 @@ Step = dict[str, Any]
 """A step as the fleet describes it: `state`, `kind`, `number`, and `output` or `error`."""
 
 UNDO = "undo:"
-DONE = ("succeeded", "erased", "too-large", "removed")  # The step has had its effect, although its result can be gone.
+DONE = ("succeeded", "erased", "unstorable", "removed")  # The step has had its effect, although its result can be gone.
 _ENDS = (*DONE, "failed", "timed-out")
 
 

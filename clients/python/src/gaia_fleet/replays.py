@@ -79,10 +79,12 @@ def _flaw(attempt: Attempt, outcome: Outcome, has_next: bool) -> str | None:
     record, code = attempt.record, outcome.members.get("code")
     if record.flaws:
         return f"{record.flaws[0]} ({record.flaws[0].code})"
+    if "output_error" in outcome.members:
+        return f"{outcome.members['output_error']} (output.unstorable)"
     # A job can fail on purpose, or with the recorded error of a step. Any other error is a fault of the new code.
     is_recorded = isinstance(attempt.error, StepError) and attempt.error.step is not None
     is_intended = outcome.members.get("kind") == "permanent" and not isinstance(attempt.error, StepError)
-    if outcome.verb == "fail" and (code in ("payload.invalid", "output.invalid") or not (is_recorded or is_intended)):
+    if outcome.verb == "fail" and (code == "payload.invalid" or not (is_recorded or is_intended)):
         return f"{outcome.members['message']} ({code})"
     # The job would go on with its wait, and stop at the first new step after it.
     is_repeating = any(step["state"] == "again" for step in record.steps.values())

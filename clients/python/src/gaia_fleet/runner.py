@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from . import threads, traces, values
-from .attempt import Attempt, Outcome, cause_of, current, text
+from .attempt import Attempt, Outcome, cause_of, current, result_members, text
 from .branches import Rank
 from .connection import in_thread, log
 from .errors import Cancelled, Failure, Suspended
@@ -66,15 +66,14 @@ async def _handle(attempt: Attempt, job: Job | PlainJob) -> Outcome:
                 await attempt.steps.leave()
     if attempt.steps and attempt.steps.branches.ending:
         raise Suspended
-    try:
-        data = values.encode(definition.output, output, "output", values.RESULT_DEPTH_MAX)
-    except BaseException as error:
-        raise Failure(text(error), kind="permanent" if definition.repeatable else "unsafe", code="output.invalid") from error
+    result = result_members(definition.output, output, "output")
+    if "output_error" in result and not attempt.is_rehearsal:
+        log.error("%s has succeeded, but its output cannot be stored: %s", job.id, result["output_error"])
     if attempt.enqueued_on and isinstance(job, Job):
         await _despite_cancellation(in_thread(attempt.confirm_enqueued))
     elif attempt.enqueued_on:
         attempt.confirm_enqueued()
-    return Outcome("complete", {"output": data} | attempt.enqueued_on)
+    return Outcome("complete", result | attempt.enqueued_on, is_logged="output_error" in result)
 
 
 async def _despite_cancellation(work: Future[None]) -> None:

@@ -3,21 +3,21 @@
 import os
 from collections.abc import Callable, Sequence
 from copy import deepcopy
-from dataclasses import dataclass
-from datetime import timedelta
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from .connection import to_json
 from .errors import StepError
-from .record import UNDO, Step
+from .record import DONE, UNDO, Step
 
 STEP_BYTES_MAX = 32 << 20  # The results of all steps of a job.
 
 
 def excess(output: Any) -> str | None:
-    """Says by how much the output of a job or a step is too large, if it is."""
+    """Says why the output of a job or a step is too large, if it is."""
     size, limit = len(to_json(output)), int(os.environ.get("GAIA_LIMITS_OUTPUT_BYTES") or 1 << 20)
-    return f"{size} bytes, and the limit is {limit} (limits.output_bytes)" if size > limit else None
+    return f"it has {size} bytes, and the limit is {limit} (limits.output_bytes)" if size > limit else None
 
 
 @dataclass
@@ -25,6 +25,7 @@ class Clock:
     """The time since the start of the test's job. Its children share it."""
 
     now: timedelta = timedelta(0)
+    start: datetime = field(default_factory=lambda: datetime.now(UTC))
 
 
 @dataclass(eq=False)
@@ -73,7 +74,7 @@ class Table:
 
     def is_outstanding(self, row: Row) -> bool:
         undo = self.rows.get(UNDO + row.name)
-        return bool(row.undo) and row.state == "succeeded" and not row.is_skipped and not (undo and undo.state == "succeeded")
+        return bool(row.undo) and row.state in DONE and not row.is_skipped and not (undo and undo.state in DONE)
 
     def _is_guarded(self, row: Row) -> bool:
         outer = self.rows.get(row.within or "")
@@ -88,7 +89,7 @@ class Table:
             return (
                 (row.is_in_doubt and bool(row.undo))
                 or self.is_outstanding(row)
-                or (row.state == "succeeded" and not row.is_repeatable)
+                or (row.state in DONE and not row.is_repeatable)
             )
         is_unanswered = row.kind in ("signal", "call") and row.rows_when_awaited == len(self.rows)
         is_open = row.state == "waiting" or is_unanswered or (row.state == "failed" and row.is_in_doubt)
@@ -108,8 +109,12 @@ class Table:
 
     def end(self, row: Row, state: str, output: Any = None, error: dict[str, Any] | None = None) -> None:
         row.state, row.output, row.error, row.ended_at = state, output, error, self.clock.now
-        row.is_in_doubt &= state != "succeeded"
+        row.is_in_doubt &= state not in DONE
         self.on_end(row)
+
+    def end_without_result(self, row: Row, reason: str) -> None:
+        message = f"the step '{row.name}' is done, but its result was not stored: {reason}"
+        self.end(row, "unstorable", error={"code": "step.unstorable", "message": message, "cause": {"message": reason}})
 
     def withdraw(self, row: Row, group: str | None) -> None:
         """A signal that the wait has read is there for the next one."""
@@ -145,8 +150,10 @@ class Table:
     def write(self, body: dict[str, Any], is_held: bool) -> Step:
         """A wait that `is_held` does not end."""
         action, name = body["action"], body["name"]
-        if action == "record":
-            self._count(name, body["output"])
+        flaw = self._count(name, body) if action == "record" else None
+        until = datetime.fromisoformat(body["until"]) - self.clock.start if "until" in body else None
+        if until is not None and until - self.clock.now > timedelta(days=3660):
+            raise StepError("step.invalid", f"the step '{name}' needs a time that is at most 10 years from now")
         kind = {"stop": "all", "sleep": "sleep", "signal": "signal", "call": "call", "first": "first"}.get(action, "step")
         row = self.rows.get(name) or Row(name, kind, max((one.number for one in self.rows.values()), default=0) + 1)
         self.rows[name] = row
@@ -155,6 +162,8 @@ class Table:
             case "start":
                 row.is_repeatable = body.get("repeatable", False)
                 row.state = "running" if row.is_repeatable else "started"
+            case "record" if flaw is not None:
+                self.end_without_result(row, flaw)
             case "record":
                 self.end(row, "succeeded", body["output"])
             case "forget":
@@ -169,7 +178,7 @@ class Table:
             case "sleep" | "signal" | "call" if row.state == "again":
                 ms = body.get("for_ms", body.get("within_ms"))
                 row.state, row.signal, row.call = "waiting", body.get("signal"), body.get("job")
-                row.until = None if ms is None else self.clock.now + timedelta(milliseconds=ms)
+                row.until = until if ms is None else self.clock.now + timedelta(milliseconds=ms)
                 if not is_held:
                     self.end_if_due(row)
             case "stop":
@@ -186,14 +195,18 @@ class Table:
                 self._pick(row, [self.rows[one] for one in body["steps"]])
         return self.document(row)
 
-    def _count(self, name: str, output: Any) -> None:
-        if size := excess(output):
-            raise StepError("step.invalid", f"the step '{name}' has a result of {size}")
+    def _count(self, name: str, body: dict[str, Any]) -> str | None:
+        """Returns why the result cannot be stored, if that is so."""
+        if "output_error" in body:
+            return str(body["output_error"])
+        if flaw := excess(output := body["output"]):
+            return flaw
         total = self._bytes + len(to_json(output))
         has_begun = name in self.rows and self.rows[name].state in ("started", "running")
-        if total > STEP_BYTES_MAX * (2 if has_begun else 1):  # A step that has begun must be able to finish.
-            raise StepError("step.invalid", f"the step '{name}' exceeds the {STEP_BYTES_MAX} bytes for the results of a job")
+        if output is not None and total > STEP_BYTES_MAX * (2 if has_begun else 1):  # A step that has begun gets more room.
+            return f"it exceeds the limit of {STEP_BYTES_MAX} bytes for the results of a job"
         self._bytes = total
+        return None
 
     def _fail(self, row: Row, body: dict[str, Any]) -> None:
         row.error, row.failures = {name: body[name] for name in ("kind", "code", "message")}, row.failures + 1

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from types import SimpleNamespace
 from typing import Any, NoReturn, get_type_hints
@@ -22,7 +22,7 @@ from typing import Any, NoReturn, get_type_hints
 from typing_extensions import Format, get_annotations
 
 from . import strays, values
-from .attempt import Attempt, JobFacts, Outcome, cause_of, describe, failed, is_postponement
+from .attempt import Attempt, JobFacts, Outcome, cause_of, describe, failed, is_postponement, result_members
 from .branches import NO_THREAD, STOPPED, WAITING, Branches, Ending, Rank, Scope
 from .connection import log
 from .declarations import Undo, check_options, retry_policy
@@ -242,17 +242,14 @@ class Steps:
 
     def _record(self, body: Body, output: Any, began: float) -> Step:
         name = body.name
+        result = {"output": None} if name.startswith(UNDO) else result_members(body.kind, output, "result")
+        record = partial(self.ask, "record", name, took_ms=round((time.monotonic() - began) * 1000), **body.within)
         try:
-            data = None if name.startswith(UNDO) else values.encode(body.kind, output, "result", values.RESULT_DEPTH_MAX)
-        except Exception as error:
-            raise StepError("step.invalid", f"the result of the step '{name}' cannot be recorded: {error}") from error
-        try:
-            step = self.ask("record", name, output=data, took_ms=round((time.monotonic() - began) * 1000), **body.within)
+            step = record(**result)
         except StepError as error:
             if error.code != "too_large":  # With that code, the server or a gateway has not even read the request.
                 raise
-            reason = f"the result of the step '{name}' must fit limits.output_bytes and a request: {error}"
-            raise StepError("step.invalid", reason) from error
+            step = record(output_error=f"it must fit limits.output_bytes and a request: {error}")
         body.has_row = True
         self.started.discard(name)
         return step
@@ -294,6 +291,13 @@ class Steps:
     async def sleep(self, name: str, duration: timedelta, formerly: str | None, is_inserted: bool) -> None:
         send = partial(self.ask, "sleep", for_ms=milliseconds(duration))
         await self._wait("sleep", name, Any, send, formerly, is_inserted)
+
+    async def sleep_until(self, name: str, end: datetime, formerly: str | None, is_inserted: bool) -> None:
+        if not isinstance(end, datetime) or end.utcoffset() is None:
+            raise StepError("step.invalid", f"the step '{name}' needs a datetime with a time zone")
+        # The server reads no offset with seconds. A conversion to UTC could overflow at the ends of the calendar.
+        utc = min(max(end, datetime(1970, 1, 1, tzinfo=UTC)), datetime(9999, 1, 1, tzinfo=UTC)).astimezone(UTC)
+        await self._wait("sleep", name, Any, partial(self.ask, "sleep", until=utc.isoformat()), formerly, is_inserted)
 
     async def signal(
         self, name: str, signal: str, kind: Any, within: timedelta | None, formerly: str | None, is_inserted: bool

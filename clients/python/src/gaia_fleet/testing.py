@@ -6,18 +6,18 @@ import threading
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import asdict, dataclass, field
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Generic, TypedDict, TypeVar, Unpack, cast
 
 from . import runner, strays, threads, values
-from .attempt import Attempt, JobFacts, Outcome, failed
+from .attempt import Attempt, JobFacts, Outcome
 from .errors import FleetError, JobError, StepError, Stopped
 from .fleet import Fleet, JobType
 from .hooks import Hooks
 from .job import Upstream
-from .record import UNDO
 from .recording import Sent, collecting
+from .record import DONE, UNDO
 from .replays import ReplayError, check_record
 from .simulation import Clock, Row, SentSignal, Table, excess
 
@@ -50,12 +50,16 @@ class Result(Generic[R]):
     """How long the job and its children have slept and waited for signals."""
     progress: dict[str, Any] = field(default_factory=dict)
     """The `fraction` and the `note` that the handler has reported last."""
+    output_error: str | None = None
+    """If the job has succeeded, but its output cannot be stored: why."""
 
     @property
     def output(self) -> R:
-        """Raises JobError if the job has not succeeded."""
+        """Raises JobError if the job has not succeeded, or FleetError if its output cannot be stored."""
         if self.error:
             raise self.error
+        if (reason := self.output_error) is not None:
+            raise FleetError(410, "output.unstorable", f"{self.id} has succeeded, but its output was not stored: {reason}")
         return cast(R, values.decode(self.kind, self.data, "output"))
 
 
@@ -81,6 +85,12 @@ class Scenario(TypedDict, total=False):
     """The job is cancelled in this wait, or inside this step, which then outlasts any grace. So its effect is unknown."""
     cancel_after: str
     """The job is cancelled as soon as this step or wait has ended. A step that ends within its grace has the same outcome."""
+    deadline_at: str
+    """The job's deadline passes at the moment of `cancel_at`. It undoes its steps, and is discarded."""
+    deadline_after: str
+    """The job's deadline passes as soon as this step or wait has ended."""
+    start_time: datetime
+    """When the job starts, for `sleep_until`. The default is the real time. `datetime.now` does not include skipped time."""
     give_up: bool
     """An operator gives up the job if it is discarded, so that it undoes its steps."""
 
@@ -232,6 +242,9 @@ class _Job:
     crash_after_each_step: bool = False
     cancel_at: str | None = None
     cancel_after: str | None = None
+    deadline_at: str | None = None
+    deadline_after: str | None = None
+    start_time: datetime | None = None
     give_up: bool = False
     clock: Clock = field(default_factory=Clock)
     payload: Any = None
@@ -242,6 +255,15 @@ class _Job:
         if (name := self.job_type.name) not in self.job_type.fleet.definitions:
             raise AssertionError(f"{name} has no handler here; if a job calls it, give its output in `calls`")
         self.definition = self.job_type.fleet.definitions[name]
+        self.has_deadline = self.deadline_at is not None or self.deadline_after is not None
+        if self.has_deadline and (self.cancel_at or self.cancel_after):
+            raise TypeError("a job is stopped only once; give either 'cancel_…' or 'deadline_…'")
+        if self.has_deadline:
+            self.cancel_at, self.cancel_after = self.deadline_at, self.deadline_after
+        if self.start_time is not None:
+            if self.start_time.utcoffset() is None:
+                raise TypeError("'start_time' must be a datetime with a time zone")
+            self.clock.start = self.start_time
         timed = [(one[0], one[1], one[2] if len(one) == 3 else timedelta(0)) for one in self.signals]
         signals = [SentSignal(name, values.encode(values.OWN_CLASS, payload, name), at) for name, payload, at in timed]
         signals.sort(key=lambda signal: signal.at)
@@ -317,7 +339,9 @@ class _Job:
                 has_moved = True
             if row.child and row.child.is_finished:
                 row.is_in_doubt = bool(row.undo) and row.child.leaves_doubt
-            if row.child and row.child.is_finished and row.state == "waiting":
+            if row.child and row.child.is_finished and row.state == "waiting" and row.child.result.output_error is not None:
+                self.table.end_without_result(row, row.child.result.output_error)
+            elif row.child and row.child.is_finished and row.state == "waiting":
                 self.end_call(row, row.child.result.error or row.child.result.data)
             if row.state != "waiting" and (not row.child or row.child.is_finished):
                 has_moved = True
@@ -345,7 +369,7 @@ class _Job:
 
     def note_end(self, row: Row) -> None:
         self.result.attempts, self.idle_claims = 1, 0
-        if row.name.startswith(UNDO) and row.state == "succeeded":
+        if row.name.startswith(UNDO) and row.state in DONE:
             self.result.undone.append(row.name.removeprefix(UNDO))
         if row.name == self.cancel_after:
             self.cancel_after = None
@@ -369,10 +393,10 @@ class _Job:
         outcome = await _run_attempt(attempt, [*self.job_type.fleet.hooks, _CancelInStep(self)], start)
         self.attempt, self.is_due = None, False
         result.progress = attempt.progress or result.progress
-        if outcome.verb == "complete" and attempt.stopped.done() and attempt.stopped.result() in ("lost", "cancelled"):
+        if outcome.verb == "complete" and attempt.stopped.done() and attempt.stopped.result() in ("lost", "cancelled", "deadline"):
             outcome = Outcome("release", {})  # The test has asked for a crash or a cancellation after the last step.
-        if outcome.verb == "complete" and (size := excess(outcome.members["output"])):
-            outcome = failed("permanent" if self.definition.repeatable else "unsafe", "output.too-large", f"it has {size}")
+        if outcome.verb == "complete" and (flaw := excess(outcome.members.get("output"))):
+            outcome = Outcome("complete", {"output_error": flaw})
         for row in table.having("running"):
             row.is_in_doubt = True
         for row in table.having("waiting"):
@@ -390,7 +414,7 @@ class _Job:
         step = self.table.rows.get(outcome.members.get("step", ""))
         self.was_refused = kind == "permanent" and code != "cancelled"
         if outcome.verb == "complete":
-            result.data = outcome.members["output"]
+            result.data, result.output_error = outcome.members.get("output"), outcome.members.get("output_error")
             self.begin_to_end("succeeded")
         elif started := self.table.having("started"):
             if not all([self.decide(row) for row in started]):
@@ -444,9 +468,12 @@ class _Job:
     def cancel(self) -> None:
         if self.ends_as is None and self.result.state == "scheduled":
             self.is_undoing, self.cause = True, None
-            self.begin_to_end("cancelled", "cancelled", "the test has cancelled the job")
+            if self.has_deadline:
+                self.begin_to_end("discarded", "deadline", "the job did not finish before its deadline")
+            else:
+                self.begin_to_end("cancelled", "cancelled", "the test has cancelled the job")
             if self.attempt:
-                self.attempt.stop("cancelled")
+                self.attempt.stop("deadline" if self.has_deadline else "cancelled")
 
     def begin_to_end(self, state: str, code: str = "", message: str = "") -> None:
         self.ends_as, self.is_due = (state, code, message), False

@@ -282,6 +282,8 @@ class Epoch:
 
     def add_outcome(self, slot: Slot, outcome: Outcome) -> None:
         entry = slot.identity | outcome.members | slot.unsent_lines()
+        if slot.progress != slot.sent_progress:  # For example, the handler has reported progress just before a wait.
+            entry["progress"] = slot.progress | ({"note": None} if slot.is_suspect else {})  # `mark_suspects` sends its note.
         self.outbox.append(Report(slot, outcome.verb, entry, _size_bytes(entry), time.monotonic(), outcome.is_logged))
         if outcome.verb != "complete" or self.claims_sent != self.claims_answered:
             self.has_reports.notify()  # Otherwise the next claim takes it.
@@ -351,16 +353,20 @@ class Epoch:
                 raise
 
     def write_refused(self, batch: list[Report], error: FleetError) -> None:
-        """One bad outcome must cost neither the others nor the worker. Its job fails with the server's reason."""
+        """One bad outcome must cost neither the others nor the worker. Its job loses its output, or fails with the reason."""
         if len(batch) > 1:
             for report in batch:
                 self.write([report])
             return
         report, slot = batch[0], batch[0].slot
         log.warning("the outcome of %s was refused: %s", report.entry["id"], error)
-        code = "output.too-large" if error.status == 413 else "outcome.invalid"
+        code = "outcome.invalid"
         if "log" in report.entry:
             del report.entry["log"], report.entry["log_offset"]
+        elif "output" in report.entry:  # The work is done, so the job must not fail.
+            del report.entry["output"]
+            advice = "it must fit limits.output_bytes and a request" if error.status == 413 else "the server has refused it"
+            report.entry["output_error"] = f"{advice}: {error.detail}"
         elif report.entry.get("code") != code:
             outcome = failed("permanent" if slot.rules.description["repeatable"] else "unsafe", code, error.detail)
             report.verb, report.entry = outcome.verb, slot.identity | outcome.members
@@ -374,6 +380,7 @@ class Epoch:
                 log.warning("this worker no longer owns %s, so its outcome does not count", receipt["id"])
             elif receipt.get("log_failed"):
                 log.warning("the last log lines of %s were not stored", receipt["id"])
+        output_errors = {receipt["id"]: receipt.get("output_error") for receipt in receipts}
         states = {receipt["id"]: receipt["state"] for receipt in receipts}
         with self.changed:
             for report in batch:
@@ -381,6 +388,8 @@ class Epoch:
                 # The handler cannot log that its process was killed, that its output is too large, or that the job is too old.
                 if states.get(job) in ("discarded", "indeterminate") and not report.is_logged:
                     self.pool.errors.append(f"{job} is {states[job]}: {reason}")
+                elif output_errors.get(job) and not report.is_logged:
+                    self.pool.errors.append(f"{job} has succeeded, but its output cannot be stored: {output_errors[job]}")
                 del self.slots[job, report.entry["token"]]
             self.changed.notify_all()
 

@@ -15,6 +15,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
+from ..attempt import Unstorable
 from ..errors import Failure, Snooze
 from ..job import PlainJob
 from . import fleet
@@ -80,7 +81,7 @@ class FleetBackend(BaseTaskBackend):
             errors=[_task_error(error["code"], error["message"]) for error in errors],
             worker_ids=[workers.get(attempt, record.get("worker", "")) for attempt in attempts],
         )
-        return _with_value(result, record.get("output"))
+        return _with_value(result, record.get("output"))  # If the value was not stored, the last of its errors says why.
 
     def declare_handlers(self) -> None:
         options = {name.lower(): value for name, value in self.options.items()}
@@ -107,10 +108,10 @@ class FleetBackend(BaseTaskBackend):
         try:
             output = base.normalize_json(output)
         except (TypeError, ValueError) as error:  # A retry would only repeat the effect of the task.
-            raise Failure(f"the result of the task is not JSON data: {error}", kind="permanent", code="output.invalid") from error
+            output = Unstorable(f"the result of the task is not JSON data: {error}")
         finished = replace(result, status=Status.SUCCESSFUL, finished_at=timezone.now())
         # The task has had its effect, so the error of a receiver must not cause a retry. Django logs it.
-        signals.task_finished.send_robust(type(self), task_result=_with_value(finished, output))
+        signals.task_finished.send_robust(type(self), task_result=_with_value(finished, None if isinstance(output, Unstorable) else output))
         return output
 
     def _result(self, task: Any, job: str, payload: dict[str, Any], **known: Any) -> Any:
