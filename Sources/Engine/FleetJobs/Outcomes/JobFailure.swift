@@ -83,7 +83,7 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
         case let error as ClaimLost: self = error.failure
         case let error as WorkflowError: self = error.failure
         case let error as StepError: self = error.failure
-        case let error as UnstorableOutput: self.init(.permanent, code: UnstorableOutput.code, message: error.description)
+        case let error as UnstorableOutput: self.init(.permanent, code: "output.unstorable", message: error.description)
         case let error as JobCancellation: self = error.failure
         case is CancellationError:
             self.init(.transient, code: "cancelled", message: "the handler was cancelled before it could finish")

@@ -6,8 +6,8 @@ package struct UnstorableOutput: Error, Sendable, Equatable, CustomStringConvert
     /// Completes the sentence "the output was not stored: …".
     package let reason: String
 
-    /// The kind and the code of the note in a job's list of errors. No handler can fail with this kind. See `gaia.output_error`.
-    package static let kind = "output", code = "output.unstorable"
+    /// The kind of the note in a job's list of errors. No handler can fail with this kind. See `gaia.output_error`.
+    package static let kind = "output"
 
     package init(_ reason: String) { self.reason = reason.repaired(lengthMax: 1_000) }
 
@@ -34,7 +34,7 @@ package struct UnstorableOutput: Error, Sendable, Equatable, CustomStringConvert
     package func document(attempt: Int, worker: String) -> String {
         JSONWriter.object { json in
             json.member("kind", Self.kind)
-            json.member("code", Self.code)
+            json.member("code", "output.unstorable")
             json.member("message", reason)
             json.member("attempt", attempt)
             json.member("worker", worker)

@@ -50,15 +50,17 @@ class Upstream:
             raise StepError("workflow.invalid", f"{self.id} has an output of another type: {error}") from error
 
 
-class _WithoutOutput(Upstream):
+class WithoutOutput(Upstream):
     """It has succeeded, but its output was not stored. A handler that needs only its state can still go on."""
 
+    reason: str
+
     def __init__(self, job: str, reason: str) -> None:
-        vars(self).update(id=job, state="succeeded", error=None, _reason=reason)
+        vars(self).update(id=job, state="succeeded", error=None, reason=reason)
 
     @property
     def output(self) -> Any:
-        raise StepError("workflow.invalid", f"{self.id} has succeeded, but its output was not stored: {vars(self)['_reason']}")
+        raise StepError("workflow.invalid", f"{self.id} has succeeded, but its output was not stored: {self.reason}")
 
     def __repr__(self) -> str:
         return f"Upstream(id={self.id!r}, state='succeeded', without an output)"
@@ -66,7 +68,7 @@ class _WithoutOutput(Upstream):
 
 def _upstream(job: dict[str, Any]) -> Upstream:
     if "output_error" in job:
-        return _WithoutOutput(job["id"], job["output_error"])
+        return WithoutOutput(job["id"], job["output_error"])
     if job.get("details_removed"):
         raise StepError("workflow.invalid", f"retention has removed the output of {job['id']}")
     return Upstream(job["id"], job.get("state"), job.get("output"), job.get("error"))

@@ -12,7 +12,7 @@ from urllib.parse import unquote
 from .connection import Connection
 from .errors import FleetError
 from .fleet import Fleet
-from .job import Upstream
+from .job import Upstream, WithoutOutput
 from .options import NewJob, milliseconds
 from .transaction import _commits_at_once, _is_a, _refuse_autocommit, _wrong_kind
 
@@ -91,7 +91,9 @@ class _Recorder(Connection):
             with self._running:
                 if self._run(job, ()).state == "scheduled":
                     raise TimeoutError(f"{job} would wait for ever: for a signal that was not sent, or for a job in its 'after'")
-        if end := self._ends.get(job):
+        if isinstance(end := self._ends.get(job), WithoutOutput):
+            return {"state": end.state, "output_error": end.reason}
+        if end:
             return {"state": end.state, "output": end.output, "errors": [end.error] if end.error else []}
         return {"state": "scheduled" if document.get("delay_ms") or document.get("after") else "queued"}
 

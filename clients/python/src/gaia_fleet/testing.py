@@ -15,9 +15,9 @@ from .attempt import Attempt, JobFacts, Outcome
 from .errors import FleetError, JobError, StepError, Stopped
 from .fleet import Fleet, JobType
 from .hooks import Hooks
-from .job import Upstream
-from .recording import Sent, collecting
+from .job import Upstream, WithoutOutput
 from .record import DONE, UNDO
+from .recording import Sent, collecting
 from .replays import ReplayError, check_record
 from .simulation import Clock, Row, SentSignal, Table, excess
 
@@ -135,6 +135,8 @@ def recording(fleet: Fleet) -> AbstractContextManager[Sent]:
             raise RuntimeError("`result` would block the event loop; in async code, write `await handle.result_async()`")
         kit = _Job(fleet.type(job["type"]), job["key"], job.get("subject"), signals=signals, upstream=upstream)
         result = _block("run", partial(kit.run, job["payload"]))
+        if result.output_error is not None:
+            return WithoutOutput(result.id, result.output_error)
         error = {"code": result.error.code, "message": result.error.message} if result.error else None
         return Upstream(result.id, result.state, result.data, error)
 
@@ -210,7 +212,8 @@ def _upstream_jobs(upstream: Sequence[Upstream], body: dict[str, Any]) -> Any:
         jobs = sorted(failures, key=lambda job: job.state == "cancelled")
     elif not (jobs := [job for job in upstream if job.id == body.get("job", job.id)]) and "job" in body:
         raise StepError("invalid", f"{body['id']} has not waited for {body['job']}; add it to 'upstream'")
-    return {"jobs": values.encode(Any, [asdict(job) for job in jobs], "upstream")}
+    documents = [{"id": job.id, "output_error": job.reason} if isinstance(job, WithoutOutput) else asdict(job) for job in jobs]
+    return {"jobs": values.encode(Any, documents, "upstream")}
 
 
 class _CancelInStep(Hooks):
