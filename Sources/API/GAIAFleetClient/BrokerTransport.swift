@@ -117,7 +117,9 @@ package final class BrokerTransport: JobTransport {
                     guard let result = try await requests.use({ try await $0.result(of: job, until: end) }) else {
                         return nil
                     }
-                    if result.state == .succeeded, result.output == nil, result.outputError == nil, !result.isOutputRemoved {
+                    if result.state == .succeeded, result.output == nil, result.outputError == nil,
+                        !result.isOutputRemoved
+                    {
                         throw FleetClientError.refused(
                             code: "missing_grant", message: "\(job) has succeeded, but its output needs the grant read:"
                         )

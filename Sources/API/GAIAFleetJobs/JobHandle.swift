@@ -262,7 +262,9 @@ package struct ResultMessage: Sendable {
     package var output: RawJSON {
         get throws {
             let state = JobState(rawValue: outcome)
-            if let reason = data["output_error"]?.string { throw FleetClientError.outputNotStored(identity, reason: reason) }
+            if let reason = data["output_error"]?.string {
+                throw FleetClientError.outputNotStored(identity, reason: reason)
+            }
             if data["details_removed"] != nil { throw FleetClientError.outputRemoved(identity) }
             if state == .succeeded { return data["output"] ?? RawJSON(unchecked: "null") }
             let (code, message) = (data["error"]?["code"]?.string ?? "", data["error"]?["message"]?.string ?? "")

@@ -281,8 +281,11 @@ package struct InMemorySteps: Sendable {
     /// As `gaia.flaw_in_result`.
     private func flaw(inResult output: String, step name: String) -> String? {
         let isFavoured = steps[name] != nil || StepUndo.step(undoneBy: name) != nil
-        guard output != "null", bytes + output.utf8.count > StepLimit.totalBytes * (isFavoured ? 2 : 1) else { return nil }
-        return "it exceeds the limit of \(StepLimit.totalBytes) bytes for the results of a job; store them elsewhere, and return references"
+        guard output != "null", bytes + output.utf8.count > StepLimit.totalBytes * (isFavoured ? 2 : 1) else {
+            return nil
+        }
+        return
+            "it exceeds the limit of \(StepLimit.totalBytes) bytes for the results of a job; store them elsewhere, and return references"
     }
 
     private func flaw(in write: StepWrite, step name: String) -> String? {

@@ -292,7 +292,8 @@ private final class RecordingTransport: JobTransport {
         own.result = result
         state.withLock { $0.ends[job.identity] = result.state }
         own.seen = UpstreamResult(
-            job: job.identity, state: result.state, output: result.output.map(RawJSON.init(unchecked:)), outputError: result.outputError,
+            job: job.identity, state: result.state, output: result.output.map(RawJSON.init(unchecked:)),
+            outputError: result.outputError,
             code: error?["code"]?.string, message: error?["message"]?.string)
         return own
     }

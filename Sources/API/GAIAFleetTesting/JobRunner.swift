@@ -153,7 +153,9 @@ public struct JobRunner: Sendable {
                 report: { report in progress.value.withLock { $0.append(report) } },
                 withLog: { change in log.value.withLock { change(&$0) } })
             let began = ContinuousClock.now
-            var outcome = try await call(prepared, context, steps, timeout: timeout, remaining: remaining, interrupter: windDown == nil ? interrupter : nil)
+            var outcome = try await call(
+                prepared, context, steps, timeout: timeout, remaining: remaining,
+                interrupter: windDown == nil ? interrupter : nil)
             let took = ContinuousClock.now - began
             worked += took
             logs.append(log.value.withLock { $0.unwritten })

@@ -115,7 +115,8 @@ package final class JobMetrics: Sendable {
     }
 
     func countUnstorableOutput(of subsystem: String) {
-        Counter(label: "gaia_outputs_unstorable_total", dimensions: [("subsystem", subsystem)], factory: factory).increment()
+        Counter(label: "gaia_outputs_unstorable_total", dimensions: [("subsystem", subsystem)], factory: factory)
+            .increment()
     }
 
     func of(_ type: JobType) -> OfType {

@@ -277,7 +277,9 @@ final class PullAPI: WebPart {
         let (answers, first) =
             ended.isEmpty ? ([], nil) : try await outcomes.end(PullReport(verb, ended, by: caller), next: shared)
         let receipts = zip(ended, answers).map {
-            Receipt(claim: $0.claim, state: $1.state, outputError: $1.outputError, hasLogFailed: unstored.contains($0.claim))
+            Receipt(
+                claim: $0.claim, state: $1.state, outputError: $1.outputError, hasLogFailed: unstored.contains($0.claim)
+            )
         }
         guard let next else {
             claims.noteEnd(by: caller)

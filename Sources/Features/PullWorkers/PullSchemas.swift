@@ -137,7 +137,8 @@ extension JSONSchema {
     static let returnedValue = JSONSchema.any(
         "Any JSON. If it exceeds `limits.output_bytes`, the work counts as done, but the value is not stored.")
     static let outputError = JSONSchema.string(
-        "Instead of `output`: why you cannot send the value. The work counts as done, and whoever reads the value gets this reason.")
+        "Instead of `output`: why you cannot send the value. The work counts as done, and whoever reads the value gets this reason."
+    )
     static let completedJob = JSONSchema.endedJob.adding(optional: [
         "output": .returnedValue, "output_error": .outputError, "enqueued_on": .enqueuedOn,
     ]).acceptingNull
@@ -322,7 +323,8 @@ struct PullSchemas: Sendable {
                         optional: [
                             "log_failed": .boolean(
                                 "The database did not take the lines of `log`. The rest was written."),
-                            "output_error": .string("The job has succeeded, but its output was not stored, for this reason."),
+                            "output_error": .string(
+                                "The job has succeeded, but its output was not stored, for this reason."),
                             "cancel": .string("Only for progress: why somebody cancelled the job."),
                         ]))
             ], optional: ["claim": claim.described("Only if the request had a claim.")]

@@ -65,7 +65,8 @@ package struct JobExplainer: Sendable {
         return JobExplanation(
             job: "\(record.identity)", cause: cause,
             sentence: Self.joined([
-                sentence, progress, job.state.isFinal ? undone(record) : "", next, removal, blockedGroup(record.identity, job),
+                sentence, progress, job.state.isFinal ? undone(record) : "", next, removal,
+                blockedGroup(record.identity, job),
             ]),
             timeline: all.sorted { $0.at < $1.at })
     }

@@ -80,7 +80,8 @@ package struct RetryAdvice: Sendable {
     private func retryText(for job: JobIdentity, _ stopped: StoppedJob, as it: String) async throws -> String {
         if let step = try await stepToResolveAgain(of: job) {
             let record = try await store.job(job.key, subsystem: job.subsystem, for: .trusted).first
-            let isUnstorable = record.flatMap { RawJSON(unchecked: $0.errors).elements?.last?["code"]?.string } == "step.unstorable"
+            let isUnstorable =
+                record.flatMap { RawJSON(unchecked: $0.errors).elements?.last?["code"]?.string } == "step.unstorable"
             let cause =
                 isUnstorable
                 ? "The step '\(step)' is done, but its result was not stored. A plain retry fails in the same way."

@@ -36,7 +36,9 @@ struct ResultKitTests {
         return JobRunner([survey, measure], startTime: start)
     }
 
-    @Test("A handler that returns NaN runs once and has succeeded, whatever its middleware does", arguments: [true, false])
+    @Test(
+        "A handler that returns NaN runs once and has succeeded, whatever its middleware does",
+        arguments: [true, false])
     func job(isRepeatable: Bool) async throws {
         let definition = JobDefinition(Measure.self, isRepeatable: isRepeatable) { (_, _) -> Double in Double.nan }
         let run = try await JobRunner([definition.using([Retrying()])]).run(Measure())
@@ -45,7 +47,9 @@ struct ResultKitTests {
         #expect(error?.description.contains("its output was not stored: it cannot be written as JSON") == true)
     }
 
-    @Test("A step or a child whose value cannot be stored runs once, and throws in each attempt", arguments: [true, false])
+    @Test(
+        "A step or a child whose value cannot be stored runs once, and throws in each attempt",
+        arguments: [true, false])
     func step(isCall: Bool) async throws {
         let run = try await Self.runner { context in
             do {

@@ -74,7 +74,8 @@ extension LedgerModel {
     private func delay(_ settlement: Settlement) -> Int64? {
         switch settlement {
         case .retry(_, let delay, _), .snooze(let delay): delay.milliseconds
-        case .succeed, .succeedWithoutOutput, .discard, .cancel, .markIndeterminate, .suspend, .handBack, .awaitLimit: nil
+        case .succeed, .succeedWithoutOutput, .discard, .cancel, .markIndeterminate, .suspend, .handBack, .awaitLimit:
+            nil
         }
     }
 

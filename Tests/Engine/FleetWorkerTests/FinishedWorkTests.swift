@@ -27,7 +27,8 @@ struct FinishedWorkTests {
         alter table gaia.step add constraint unlucky check (output <> '13')
         """
 
-    @Test("A job whose output cannot be stored runs once, and its repeats get the reason too", arguments: [false, true])
+    @Test(
+        "A job whose output cannot be stored runs once, and its repeats get the reason too", arguments: [false, true])
     func job(isFair: Bool) async throws {
         let runs = ObservedValue(0)
         let definition = JobDefinition(Measure.self, isRepeatable: false) { (measure, _) -> Double in
@@ -53,7 +54,9 @@ struct FinishedWorkTests {
         }
     }
 
-    @Test("A step or a call without its result runs once, and an operator can give it one", arguments: ["nan", "refused", "call"])
+    @Test(
+        "A step or a call without its result runs once, and an operator can give it one",
+        arguments: ["nan", "refused", "call"])
     func step(how: String) async throws {
         let runs = ObservedValue(0)
         let measure = JobDefinition(Measure.self) { (measure, _) -> Double in
@@ -100,7 +103,9 @@ struct FinishedWorkTests {
         }
     }
 
-    @Test("The last progress is stored however the attempt ends", arguments: ["signal", "until", "snooze", "fail", "return"])
+    @Test(
+        "The last progress is stored however the attempt ends",
+        arguments: ["signal", "until", "snooze", "fail", "return"])
     func lastProgress(how: String) async throws {
         let end = Date(timeIntervalSince1970: (Date().timeIntervalSince1970 + 86_400).rounded())
         let survey = JobDefinition(Survey.self) { (survey, context) -> String in

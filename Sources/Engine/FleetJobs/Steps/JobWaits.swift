@@ -34,12 +34,15 @@ extension JobContext {
     ///   - formerly: the name that this step had before a deploy.
     ///   - isInserted: says that a deploy has put this step before others.
     /// - Throws: the errors of ``sleep(_:for:formerly:isInserted:)``.
-    public func sleep(_ name: String, until time: Date, formerly: String? = nil, isInserted: Bool = false) async throws {
+    public func sleep(_ name: String, until time: Date, formerly: String? = nil, isInserted: Bool = false) async throws
+    {
         let declaration = StepDeclaration(name: name, formerly: formerly, isInserted: isInserted)
         guard let end = WallClock.milliseconds(at: time) else {
             throw StepError.invalid("the step '\(name)' cannot sleep until a time that is not a number")
         }
-        _ = try await steps(for: name).wait(declaration, kind: .sleep) { _, write in try await write(.sleepUntil(milliseconds: end)) }
+        _ = try await steps(for: name).wait(declaration, kind: .sleep) { _, write in
+            try await write(.sleepUntil(milliseconds: end))
+        }
     }
 
     /// Waits for a signal, as ``sleep(_:for:formerly:isInserted:)`` waits for a time. A signal that was sent earlier is kept until the job reads it.

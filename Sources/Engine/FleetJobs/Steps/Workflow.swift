@@ -129,7 +129,10 @@ public struct UpstreamResult: Sendable, Equatable {
     /// Its last error, if it has ended without success. The kind is `unsafe` for an indeterminate job, and otherwise `permanent`.
     public let error: JobFailure?
 
-    package init(job: JobIdentity, state: JobState?, output: RawJSON?, outputError: String? = nil, code: String? = nil, message: String? = nil) {
+    package init(
+        job: JobIdentity, state: JobState?, output: RawJSON?, outputError: String? = nil, code: String? = nil,
+        message: String? = nil
+    ) {
         (self.job, self.state, self.output, self.outputError) = (job, state, output, outputError)
         error =
             state?.isFinal == true && state != .succeeded

@@ -96,7 +96,8 @@ struct JobTimeline: Sendable {
 
     private var failedAttempts: [TimeSpan?] {
         errors.map { (error: Failure) -> TimeSpan? in
-            let kind: TimeSpan.Kind = error.kind == "cancelled" || error.kind == UnstorableOutput.kind ? .running : .failed
+            let kind: TimeSpan.Kind =
+                error.kind == "cancelled" || error.kind == UnstorableOutput.kind ? .running : .failed
             let name = Self.name(ofAttempt: error.attempt, release: error.release)
             return Self.span(kind, name: name, state: error.code ?? "", from: error.began, to: error.ended)
         }

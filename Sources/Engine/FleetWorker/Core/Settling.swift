@@ -110,7 +110,8 @@ extension WorkerCore {
             let message = "the handler has succeeded, but the database refuses to store that: \(reason)"
             replacement = .markIndeterminate(JobFailure(.unsafe, code: "outcome.unstorable", message: message))
         // A long job has no message to dead-letter, so its failure is first replaced by one that can be stored.
-        case .discard(let failure) where running.entries[run.identity]?.tag != nil || failure.code == "outcome.unstorable":
+        case .discard(let failure)
+        where running.entries[run.identity]?.tag != nil || failure.code == "outcome.unstorable":
             guard let tag = running.remove(run) else { return }
             var delivery = run.arrival.whole
             delivery.tag = tag.message ?? delivery.tag

@@ -132,7 +132,9 @@ final class ContextAPI: Sendable {
         let unreadable = try await web.store.unreadableTypes(of: results.map(\.job), for: job, credential)
         let documents = try zip(results, unreadable).map { result, hiddenType in
             // A job that cleans up after failures needs no messages, but a handler cannot do without an output.
-            if let hiddenType, result.output != nil || result.outputError != nil { throw request.call.caller.missing(["read:\(hiddenType)"]) }
+            if let hiddenType, result.output != nil || result.outputError != nil {
+                throw request.call.caller.missing(["read:\(hiddenType)"])
+            }
             return JSONWriter.object { json in
                 json.member("id", result.job.description)
                 if let state = result.state { json.member("state", state.rawValue) }

@@ -202,7 +202,8 @@ extension JSONSchema {
             "claimed_at": .string(),
             "finished_at": .string(), "payload": .any(),
             "output": .any("The return value of the handler, if the job succeeded."),
-            "output_error": .string("Instead of `output`: the job has succeeded, but its output was not stored, for this reason."),
+            "output_error": .string(
+                "Instead of `output`: the job has succeeded, but its output was not stored, for this reason."),
             "details_removed": .boolean("Retention has removed its payload, output, progress, steps and log."),
             "errors": .array(
                 of: .object(

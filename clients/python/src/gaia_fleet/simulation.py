@@ -87,9 +87,7 @@ class Table:
             return False
         if row.kind == "step":
             return (
-                (row.is_in_doubt and bool(row.undo))
-                or self.is_outstanding(row)
-                or (row.state in DONE and not row.is_repeatable)
+                (row.is_in_doubt and bool(row.undo)) or self.is_outstanding(row) or (row.state in DONE and not row.is_repeatable)
             )
         is_unanswered = row.kind in ("signal", "call") and row.rows_when_awaited == len(self.rows)
         is_open = row.state == "waiting" or is_unanswered or (row.state == "failed" and row.is_in_doubt)

@@ -396,7 +396,11 @@ class _Job:
         outcome = await _run_attempt(attempt, [*self.job_type.fleet.hooks, _CancelInStep(self)], start)
         self.attempt, self.is_due = None, False
         result.progress = attempt.progress or result.progress
-        if outcome.verb == "complete" and attempt.stopped.done() and attempt.stopped.result() in ("lost", "cancelled", "deadline"):
+        if (
+            outcome.verb == "complete"
+            and attempt.stopped.done()
+            and attempt.stopped.result() in ("lost", "cancelled", "deadline")
+        ):
             outcome = Outcome("release", {})  # The test has asked for a crash or a cancellation after the last step.
         if outcome.verb == "complete" and (flaw := excess(outcome.members.get("output"))):
             outcome = Outcome("complete", {"output_error": flaw})

@@ -111,7 +111,9 @@ class FleetBackend(BaseTaskBackend):
             output = Unstorable(f"the result of the task is not JSON data: {error}")
         finished = replace(result, status=Status.SUCCESSFUL, finished_at=timezone.now())
         # The task has had its effect, so the error of a receiver must not cause a retry. Django logs it.
-        signals.task_finished.send_robust(type(self), task_result=_with_value(finished, None if isinstance(output, Unstorable) else output))
+        signals.task_finished.send_robust(
+            type(self), task_result=_with_value(finished, None if isinstance(output, Unstorable) else output)
+        )
         return output
 
     def _result(self, task: Any, job: str, payload: dict[str, Any], **known: Any) -> Any:
