@@ -1,7 +1,12 @@
 import FleetJobs
-import FoundationEssentials
 @_exported import GAIAFleetJobs
 import Synchronization
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// Runs jobs in tests, without a broker or a database. It works with any test framework.
 ///

@@ -1,5 +1,10 @@
-import FoundationEssentials
 import Logging
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// The typed input of a job: the producer encodes it, the handler receives it.
 ///

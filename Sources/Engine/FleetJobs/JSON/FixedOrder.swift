@@ -1,4 +1,8 @@
+#if canImport(FoundationEssentials)
 import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// Encodes a value so that equal values give the same text: the elements of each set are sorted, and arrays keep their order.
 ///

@@ -1,4 +1,8 @@
+#if canImport(FoundationEssentials)
 import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// Any JSON value. Use it to build documents and to read responses. To pass JSON on unchanged, use ``RawJSON``.
 package indirect enum JSONValue: Sendable, Hashable, Codable {

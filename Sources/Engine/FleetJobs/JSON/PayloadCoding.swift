@@ -1,4 +1,8 @@
+#if canImport(FoundationEssentials)
 import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// An output that is already JSON text, for example part of a document whose numbers must keep all digits. It is not checked, so
 /// the handler must return valid JSON.

@@ -1,5 +1,10 @@
-import FoundationEssentials
 import Synchronization
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 extension CodingUserInfoKey {
     /// Set by the fleet's own coders. While decoding, the text of a ``RawJSON`` is taken from ``RawJSONSource/current``. While

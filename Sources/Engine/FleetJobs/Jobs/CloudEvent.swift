@@ -1,4 +1,8 @@
+#if canImport(FoundationEssentials)
 import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// Writes results and events as CloudEvents 1.0 documents in structured JSON.
 package enum CloudEvent {

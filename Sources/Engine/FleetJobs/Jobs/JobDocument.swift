@@ -1,5 +1,10 @@
-import FoundationEssentials
 import JSONText
+
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// A job or schedule as a JSON object, as read by `gaia enqueue` and by the dispatcher's AMQP and HTTP interfaces:
 ///

@@ -1,4 +1,8 @@
+#if canImport(FoundationEssentials)
 import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// When a job that has not started expires. It is then discarded with the code `expired`, and never starts.
 public enum JobExpiry: Sendable, Equatable {

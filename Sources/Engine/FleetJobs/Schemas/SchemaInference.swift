@@ -1,4 +1,8 @@
+#if canImport(FoundationEssentials)
 import FoundationEssentials
+#else
+import Foundation
+#endif
 
 extension JSONSchema {
     /// The schema of a `Decodable` type. It follows the type, so `gaia types check` sees every change of it. It is the default for

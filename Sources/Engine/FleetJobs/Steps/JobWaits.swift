@@ -1,6 +1,10 @@
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
 // Sleeps, signals and calls, as a handler sees them.
 
-import FoundationEssentials
 
 extension JobContext {
     /// Waits without a slot and without using an attempt. The attempt ends, and the handler runs again when the time is over.

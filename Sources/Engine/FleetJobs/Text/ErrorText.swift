@@ -1,4 +1,8 @@
+#if canImport(FoundationEssentials)
 import FoundationEssentials
+#else
+import Foundation
+#endif
 
 extension Error {
     /// What went wrong, for people. Use it for each error that can come from a user's code.

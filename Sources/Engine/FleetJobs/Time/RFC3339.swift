@@ -1,4 +1,8 @@
+#if canImport(FoundationEssentials)
 import FoundationEssentials
+#else
+import Foundation
+#endif
 
 /// Reads and writes times in payloads and outputs, such as `2026-01-31T08:00:00.5+01:00` (JSON Schema's `format: date-time`).
 package enum RFC3339 {
