@@ -53,11 +53,23 @@ def wrapped(declaration: str) -> str:
         elif not is_done and (token, depth) == (")", 0):
             token, is_done = "\n)", True
         text += token
-    return text
+    end = text.rpartition("\n")[2]
+    return text.replace(" where ", "\nwhere ") if len(end) > WIDTH else text
 
 
-def signature(symbol: Symbol, conformances: list[str]) -> str:
+def opaque_parameters(build: Build, modules: set[str]) -> dict[str, dict[str, str]]:
+    """For the name of each public function, its parameters such as `items: some Sequence<Item>`, by what precedes the `<`."""
+    found: dict[str, dict[str, str]] = defaultdict(dict)
+    for file in [file for module in sorted(modules) for file in build.sources(module)]:
+        for name, rest in re.findall(r"public (?:static |mutating )?(?:func )?(\w+)([(<][^{]*)", file.read_text()):
+            found[name] |= {start: start + end for start, end in re.findall(r"(\w+: some \w+)(<[^>]*>+)", rest)}
+    return found
+
+
+def signature(symbol: Symbol, conformances: list[str], opaque: dict[str, str]) -> str:
     text = "".join(fragment["spelling"] for fragment in symbol["declarationFragments"])
+    # The symbol graph says `some Sequence` for `some Sequence<Item>`, so the rest comes from the sources.
+    text = re.sub(r"\w+: some \w+(?=[,)])", lambda parameter: opaque.get(parameter[0], parameter[0]), text)
     if conformances and " : " not in text:
         text += ": " + ", ".join(conformances)
     return wrapped(text)
@@ -72,6 +84,7 @@ def comment(symbol: Symbol) -> str:
 
 def page(build: Build, graph: dict[str, Any]) -> str:
     product = products(build)
+    opaque = opaque_parameters(build, {one["definingModule"] for one in graph["symbols"]})
     names = {one["identifier"]["precise"]: one["pathComponents"][-1] for one in graph["symbols"]}
     conformances, requirements = defaultdict(set), set()
     for one in graph["relationships"]:
@@ -84,7 +97,7 @@ def page(build: Build, graph: dict[str, Any]) -> str:
         # A type comes before its members. The position in the sources is not used, so that moving code does not change the page.
         path = symbol["pathComponents"]
         is_first = len(path) == 2 and path[1].startswith("init(")
-        return len(path) > 1, not is_first, path, signature(symbol, [])
+        return len(path) > 1, not is_first, path, signature(symbol, [], {})
 
     types = defaultdict(list)
     for one in sorted(graph["symbols"], key=order):
@@ -102,7 +115,7 @@ def page(build: Build, graph: dict[str, Any]) -> str:
                 notes.append("a requirement")
             if (own := product.get(symbol["definingModule"])) not in (module, None):
                 notes.append(f"needs import {own}")
-            code = signature(symbol, sorted(conformances[identifier] - IMPLIED - {""}))
+            code = signature(symbol, sorted(conformances[identifier] - IMPLIED - {""}), opaque[path[-1].partition("(")[0]])
             yield "```swift\n" + (f"// {'; '.join(notes)}\n" if notes else "") + code + "\n```"
             yield comment(symbol)
 
