@@ -139,7 +139,9 @@ class Compiler:
         def source(snippet: Snippet) -> str:
             kind = "Package" if snippet.code.startswith(".package(") else "Target"
             before, after = (f"let _: [{kind}.Dependency] = [", "]") if snippet.code.startswith(".") else ("", "")
-            return snippet.source(f"private func manifest() {{ {before}", f"{after} }}", "import PackageDescription\n", "Package.swift")
+            return snippet.source(
+                f"private func manifest() {{ {before}", f"{after} }}", "import PackageDescription\n", "Package.swift"
+            )
 
         library = self.build.tools.parent / "lib/swift/pm/ManifestAPI"
         sources = {f"{number}.swift": source(one) for number, one in enumerate(snippets)}
@@ -155,7 +157,10 @@ class Compiler:
         libraries = [target for target in targets if "main.swift" not in targets[target] and target.parent.name != "Tests"]
         for target in dict.fromkeys([*libraries, *targets]):
             module = modules / f"{target.name}.swiftmodule" if target in libraries else None
-            yield self.compile(targets[target], "-I", modules, module=module)
+            failure = self.compile(targets[target], "-I", modules, module=module)
+            yield failure
+            if failure and module:
+                return
 
     def others(self, snippets: list[Snippet]) -> Iterator[str]:
         prelude = {"Common.swift": (PRELUDE / "Common.swift").read_text()}
