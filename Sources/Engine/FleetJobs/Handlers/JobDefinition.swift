@@ -423,7 +423,8 @@ public struct JobDefinition: Sendable {
         }
     }
 
-    /// The same handler for another job type, for example if version 2 has the same parameters as version 1. Its schedules get that type too.
+    /// The same handler for another job type, for example if version 2 has the same parameters as version 1.
+    /// Its schedules get that type too.
     public func renamed(_ type: JobType) -> JobDefinition {
         var definition = self
         definition.type = type
