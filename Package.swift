@@ -10,6 +10,17 @@ let strict: [SwiftSetting] = [
     .treatAllWarnings(as: .error),
 ]
 
+/// Whether SwiftPM has fetched this package for another one. While it resolves versions, it reads this file in the directory `/`.
+let isFetched = Context.packageDirectory == "/" || Context.packageDirectory.contains("/checkouts/")
+
+/// Nobody edits a fetched package, so its debug build compiles each module in one run of the compiler, and with line numbers for
+/// backtraces but no variables. That saves a quarter of the time. Without `-num-threads`, SwiftPM would miss the object files.
+let wholeModules = [
+    "-whole-module-optimization", "-num-threads", "2", "-disable-batch-mode", "-no-emit-module-separately-wmo",
+    "-Xfrontend", "-gline-tables-only",
+]
+let quickToBuild: [SwiftSetting] = isFetched ? [.unsafeFlags(wholeModules, .when(configuration: .debug))] : []
+
 /// Links several times faster than the default, gold. After each change, the tests and their programs are linked again.
 let fastLinker: [LinkerSetting] = [.unsafeFlags(["-use-ld=lld"], .when(platforms: [.linux]))]
 
@@ -25,7 +36,7 @@ struct Group {
     ) -> Target {
         .target(
             name: name, dependencies: dependencies, path: "Sources/\(self.name)/\(folder(of: name))",
-            swiftSettings: strict + (isTestable ? [.unsafeFlags(["-enable-testing"])] : []),
+            swiftSettings: strict + quickToBuild + (isTestable ? [.unsafeFlags(["-enable-testing"])] : []),
             plugins: hasTexts ? ["EmbedText"] : [])
     }
 
@@ -89,6 +100,7 @@ func usersService(_ name: String, at path: String) -> Target {
         linkerSettings: fastLinker)
 }
 
+let traits = Group(name: "Traits")
 let api = Group(name: "API")
 let text = Group(name: "Text")
 let drivers = Group(name: "Drivers")
@@ -102,7 +114,14 @@ let lab = Group(name: "Lab")
 let programs = Group(name: "Programs")
 let support = Group(name: "Support")
 
-let arguments: Target.Dependency = .product(name: "ArgumentParser", package: "swift-argument-parser")
+/// A product that only these traits need. SwiftPM fetches a package unless each use of it has such a condition.
+func product(_ name: String, of package: String, for traits: Set<String>) -> Target.Dependency {
+    .product(name: name, package: package, condition: .when(traits: traits))
+}
+
+func nio(_ name: String) -> Target.Dependency { product(name, of: "swift-nio", for: ["Monitoring", "Subsystems"]) }
+
+let arguments = product("ArgumentParser", of: "swift-argument-parser", for: ["Programs"])
 let coreMetrics: Target.Dependency = .product(name: "CoreMetrics", package: "swift-metrics")
 let deque: Target.Dependency = .product(name: "DequeModule", package: "swift-collections")
 let heap: Target.Dependency = .product(name: "HeapModule", package: "swift-collections")
@@ -112,15 +131,16 @@ let metrics: Target.Dependency = .product(name: "Metrics", package: "swift-metri
 let metricsTestKit: Target.Dependency = .product(name: "MetricsTestKit", package: "swift-metrics")
 let tracing: Target.Dependency = .product(name: "Tracing", package: "swift-distributed-tracing")
 let hummingbird: [Target.Dependency] = [
-    .product(name: "Hummingbird", package: "hummingbird"),
+    "MonitoringTrait", product("Hummingbird", of: "hummingbird", for: ["Monitoring"]),
     // Types of Hummingbird's API that our code names.
-    .product(name: "HTTPTypes", package: "swift-http-types"),
-    .product(name: "NIOCore", package: "swift-nio"),
+    product("HTTPTypes", of: "swift-http-types", for: ["Monitoring"]), nio("NIOCore"),
 ]
-let sockets: [Target.Dependency] = ["NIOCore", "NIOPosix"].map { .product(name: $0, package: "swift-nio") }
-let webSockets: [Target.Dependency] = ["NIOHTTP1", "NIOPosix", "NIOWebSocket"].map {
-    .product(name: $0, package: "swift-nio")
-}
+let httpServer: [Target.Dependency] = [
+    product("HummingbirdCore", of: "hummingbird", for: ["Monitoring"]),
+    product("NIOHTTPTypes", of: "swift-nio-extras", for: ["Monitoring"]),
+]
+let sockets: [Target.Dependency] = ["SubsystemsTrait", nio("NIOCore"), nio("NIOPosix")]
+let webSockets = ["NIOHTTP1", "NIOPosix", "NIOWebSocket"].map(nio)
 
 /// What workers and dispatchers are made of.
 let process: [Target.Dependency] = [
@@ -141,10 +161,7 @@ let featureTargets: [Target] = [
 
     features.library(
         "LiveFeature",
-        feature + webSockets + [
-            "FleetBrokerHealth", deque, .product(name: "HummingbirdCore", package: "hummingbird"),
-            .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
-        ], hasTexts: true),
+        feature + webSockets + httpServer + ["FleetBrokerHealth", deque], hasTexts: true),
     features.tests("LiveTests", ["FleetChaos", "FleetStore", "WebTestKit"], exclude: ["Resources"]),
 
     features.library("PullWorkersFeature", feature + ["CurlClient", "GAIAFleetClient"], hasTexts: true),
@@ -158,8 +175,7 @@ let featureTargets: [Target] = [
 
     features.library(
         "GatewayFeature",
-        feature + ["AddressPolicy", "CLinux", "Digests", "GAIAFleetMonitoring", "Spawning"]
-            + [.product(name: "NIOPosix", package: "swift-nio")],
+        feature + ["AddressPolicy", "CLinux", "Digests", "GAIAFleetMonitoring", "Spawning", nio("NIOPosix")],
         hasTexts: true, isTestable: true),
     features.tests("GatewayTests", ["GatewayFeature", "WebTestKit"], exclude: ["Resources"]),
 
@@ -212,6 +228,15 @@ let package = Package(
         .library(name: "GAIAFleetMonitoring", targets: ["GAIAFleetMonitoring"]),
         .library(name: "GAIAFleetSubsystems", targets: ["GAIAFleetSubsystems"]),
     ],
+    // With `traits: []`, a user fetches only what jobs, clients, workers and the test kit need.
+    traits: [
+        .trait(name: "Monitoring", description: "The product GAIAFleetMonitoring. It needs Hummingbird."),
+        .trait(name: "Subsystems", description: "The product GAIAFleetSubsystems. It needs SwiftNIO."),
+        .trait(
+            name: "Programs", description: "The programs gaia and gaia-lab, and work on this package itself.",
+            enabledTraits: ["Monitoring", "Subsystems"]),
+        .default(enabledTraits: ["Programs"]),
+    ],
     dependencies: [
         .package(url: "https://github.com/apple/swift-argument-parser", from: "1.8.0"),
         .package(url: "https://github.com/apple/swift-collections", from: "1.6.0"),
@@ -228,6 +253,13 @@ let package = Package(
     ],
     targets: [
         .plugin(name: "EmbedText", capability: .buildTool(), exclude: ["embed"]),
+
+        // MARK: Traits: each fails to compile without its trait, and says which one to add.
+
+        // They are targets of their own, because the compiler stops at a missing module before it reports an `#error`.
+        traits.library("MonitoringTrait"),
+        traits.library("SubsystemsTrait"),
+        traits.library("ProgramsTrait"),
 
         // MARK: Text: plain Swift that both drivers and handlers use.
 
@@ -460,10 +492,7 @@ let package = Package(
 
         web.library(
             "FleetHTTP",
-            hummingbird + [
-                "FleetObservability", log, lifecycle, .product(name: "HummingbirdCore", package: "hummingbird"),
-                .product(name: "NIOHTTPTypes", package: "swift-nio-extras"),
-            ]),
+            hummingbird + httpServer + ["FleetObservability", log, lifecycle]),
         web.library(
             "FleetWeb",
             process + hummingbird + [
@@ -521,7 +550,7 @@ let package = Package(
             "FleetHost",
             process + hummingbird + [
                 "FleetConfiguration", "FleetDispatcher", "FleetHTTP", "FleetMCP", "FleetObservability", "FleetPages",
-                "FleetProfiler", "FleetStatus", "FleetWeb", "FleetWorker", arguments,
+                "FleetProfiler", "FleetStatus", "FleetWeb", "FleetWorker", "ProgramsTrait", arguments,
             ]),
         host.library(
             "FleetOperations",

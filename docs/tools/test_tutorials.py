@@ -2,7 +2,6 @@
 
 import os
 import re
-import shlex
 import shutil
 import signal
 import subprocess
@@ -13,11 +12,11 @@ from pathlib import Path
 import pytest
 from rig import PATIENCE, ROOT, Process, Rig, free_port, until
 
+from git_url import BUILD_PATIENCE, publish
+
 # A block of code, with the last line of the text before it.
 BLOCK = re.compile(r"^([^\n]*)\n\n```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 COMMAND = re.compile(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)
-# A build from nothing can take long on a busy machine.
-BUILD_PATIENCE = 3600
 
 
 def pattern(shown: str) -> str:
@@ -60,25 +59,7 @@ class Reader:
             self.run(command, shown)
 
     def use_git_url(self, folder: Path) -> None:
-        """Makes the working tree version 0.1.0 of the URL in the docs, but only for this reader."""
-        repository = folder / "gaia-fleet.git"
-        own = self.environment | {"GIT_CONFIG_GLOBAL": os.devnull}
-        subprocess.run(["git", "init", "--quiet", "--bare", "--initial-branch", "main", repository], env=own, check=True)
-        git = ["git", "--git-dir", repository, "--work-tree", ROOT, "-c", "user.name=test", "-c", "user.email=test@example.org"]
-        for arguments in (["add", "--all"], ["commit", "--quiet", "--message", "The working tree"], ["tag", "0.1.0"]):
-            subprocess.run([*git, *arguments], cwd=ROOT, env=own, check=True)
-        count = int(self.environment.get("GIT_CONFIG_COUNT", "0"))
-        self.environment |= {
-            f"GIT_CONFIG_KEY_{count}": f"url.{repository}.insteadOf",
-            f"GIT_CONFIG_VALUE_{count}": "https://git.example.org/gaia-fleet",
-            "GIT_CONFIG_COUNT": str(count + 1),
-            "PATH": f"{folder}{os.pathsep}{self.environment['PATH']}",
-        }
-        # This version exists only here, so the user's caches and fingerprints must not remember it.
-        options = shlex.join(["--disable-dependency-cache", "--manifest-cache", "local", "--security-path", f"{folder}/security"])
-        swift = f"PATH={shlex.quote(os.environ['PATH'])} exec {shlex.quote(str(ROOT / 'gaia'))} --step swift"
-        (folder / "swift").write_text(f'#!/bin/sh\n{swift} "$@" {options}\n')
-        (folder / "swift").chmod(0o755)
+        self.environment = publish(folder, self.environment)
         # The other packages have the same versions as in our own build.
         (self.rig.folder / "Orders").mkdir()
         for package in (self.rig.folder, self.rig.folder / "Orders"):

@@ -46,15 +46,36 @@ struct LayerTests {
         }
     }
 
-    @Test("What a handler needs imports no driver, no package but swift-log and nothing that only Linux has")
+    /// What job types, handlers and their tests are made of.
+    private var core: [String] {
+        ["FleetJobs", "GAIAFleetJobs", "GAIAFleetTesting"] + targets.filter { $0.value.group == "Text" }.keys
+    }
+
+    @Test("Handlers and the test kit import no driver, no package but swift-log, and nothing that only Linux has")
     func handlers() throws {
-        let own = ["FleetJobs"] + targets.filter { $0.value.group == "Text" }.keys
-        // All but swift-log come with Swift. The standard C library has a different name on each system.
-        let standard = ["FoundationEssentials", "Synchronization", "Darwin", "Glibc", "Logging"]
+        let standard = ["Foundation", "FoundationEssentials", "Synchronization", "Darwin", "Glibc"]
         #expect(try #require(targets["FleetJobs"]).imports.contains("JSONText"))
-        for name in own {
-            let others = try #require(targets[name]).imports.subtracting(own + standard)
+        for name in core {
+            let others = try #require(targets[name]).imports.subtracting(core + standard + ["Logging"])
             #expect(others.isEmpty, "\(name) must not import \(others.sorted()). Move that code to FleetModel.")
+        }
+    }
+
+    @Test("Where Linux and macOS have different names for a module, handlers and the test kit import either one")
+    func portableImports() throws {
+        let choices = [
+            "#if canImport(Darwin)\nimport Darwin\n#else\nimport Glibc\n#endif\n",
+            "#if canImport(FoundationEssentials)\nimport FoundationEssentials\n#else\nimport Foundation\n#endif\n",
+        ]
+        let statement = #/(?m)^(?:@?\w+ )*import (?:Darwin|Glibc|Foundation)/#
+        for name in core {
+            let folder = "\(packageRoot)/Sources/\(try #require(targets[name]).group)/\(name)"
+            for path in try FileManager.default.subpathsOfDirectory(atPath: folder) where path.hasSuffix(".swift") {
+                var text = try String(contentsOfFile: "\(folder)/\(path)", encoding: .utf8)
+                for choice in choices { text = text.replacingOccurrences(of: choice, with: "") }
+                let isPortable = !text.contains(statement)
+                #expect(isPortable, "\(name)/\(path) must use one of these forms: \(choices)")
+            }
         }
     }
 }

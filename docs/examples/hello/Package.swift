@@ -5,7 +5,7 @@ let package = Package(
     name: "hello",
     platforms: [.macOS(.v15)],
     dependencies: [
-        .package(name: "gaia-fleet", path: "../../..")  // the path of your checkout
+        .package(name: "gaia-fleet", path: "../../..", traits: [])  // the path of your checkout
     ],
     targets: [
         .executableTarget(name: "hello", dependencies: [.product(name: "GAIAFleet", package: "gaia-fleet")])

@@ -5,7 +5,7 @@ let package = Package(
     name: "wordcount",
     platforms: [.macOS(.v15)],
     dependencies: [
-        .package(name: "gaia-fleet", path: "../../../..")  // the path of your checkout
+        .package(name: "gaia-fleet", path: "../../../..", traits: [])  // the path of your checkout
     ],
     targets: [
         .executableTarget(name: "wordcount", dependencies: [.product(name: "GAIAFleet", package: "gaia-fleet")])

@@ -1,4 +1,4 @@
-import GAIAFleetClient
+import GAIAFleetJobs
 import Metrics
 
 /// - Parameter deliver: sends a text to a person. It gets the job's key, so that it can drop repeats.

@@ -1,4 +1,4 @@
-import GAIAFleetClient
+import GAIAFleetJobs
 
 public struct Greet: JobParameters {
     public static let type: JobType = "greeter.greet.v1"

@@ -1,4 +1,4 @@
-import GAIAFleetClient
+import GAIAFleetJobs
 import Metrics
 
 public struct UnknownPerson: Error {
