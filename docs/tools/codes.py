@@ -37,6 +37,7 @@ def literal_codes(callee: str) -> set[str]:
 def job_codes() -> set[str]:
     codes = literal_codes("JobFailure|UpstreamResult")
     codes |= set(find(r'\(\.(?:permanent|transient|unsafe), "([\w.-]+)"', "StepError.swift"))
+    codes |= set(find(r'"code", "([\w.-]+)"', "UnstorableOutput.swift"))
     codes |= set(find(r"'(undo\.\w+)'", "winding.functions.sql"))
     codes |= set(find(r'code\.isEmpty \? "(\w+)"', "JobFailure.swift"))
     codes |= set(find(r"'code', '([\w.-]*\w)',", "*.sql"))

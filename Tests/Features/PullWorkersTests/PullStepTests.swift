@@ -26,7 +26,7 @@ extension PullTestWorker {
 
 extension HTTPAnswer {
     /// The state of a step, or the code of the error.
-    fileprivate var state: String { json["state"]?.string ?? word }
+    var state: String { json["state"]?.string ?? word }
 }
 
 extension PullFleet {

@@ -51,7 +51,7 @@ private enum StepAction: String, CaseIterable {
         case .sleep:
             step.described("Waits for a duration, or until a time. Give either `for_ms` or `until`.").adding(optional: [
                 "for_ms": .integer("Counts from the first request.", in: 0...Int(JobDocument.delayMax.milliseconds)),
-                "until": .string("An RFC 3339 time, on the database's clock. One in the past does not wait."),
+                "until": .time(description: "On the database's clock. A time in the past does not wait."),
             ]).acceptingNull
         case .signal:
             step.described("Waits for a signal.").adding(optional: [

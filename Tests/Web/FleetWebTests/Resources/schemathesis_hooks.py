@@ -103,6 +103,9 @@ def filter_failure(context, failure, case, response):
     has_filter = case.path.startswith("/v1/bulk-actions") or (case.method.upper(), case.path) == ("GET", "/v1/jobs")
     if has_filter and response.status_code in (400, 422) and any(map(response.text.count, bulk_rules)):
         return False
+    # A sleep has either a duration or a time, and a result has either its value or the reason why that is missing.
+    if response.status_code == 422 and any(map(response.text.count, ("'for_ms' or 'until'", "'until' must be", "or 'output_error'"))):
+        return False
     # The offset of a log needs its lines.
     if response.status_code in (400, 422) and "'log_offset' needs" in response.text:
         return False
