@@ -28,6 +28,8 @@ extension JobContext {
     /// Waits until a time, as ``sleep(_:for:formerly:isInserted:)`` waits for a duration.
     ///
     /// ```swift
+    /// import Foundation
+    ///
     /// try await context.sleep("new year", until: Date(timeIntervalSince1970: 1_893_456_000))
     /// ```
     ///
