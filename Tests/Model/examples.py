@@ -93,6 +93,10 @@ EXAMPLES = {
     ],
     "a key that is used again inherits nothing": [send(call(), ENQUEUE), Action("work"), Action("finish"), Action("reuse")],
     "a run that is cancelled and retried at once runs": [*[send(run="r", delay=50)] * 3, Action("hurry", number=1)],
+    "a child that the retry of its run has left alone stays cancelled": [
+        *[send(call(run="s", on_error="throw-again"), run="r"), work(), Action("cancel-run", pick=1), work()],
+        *[Action("retry-run", pick=1), Action("retry-run", number=1), Action("linger"), Action("retry-run")],
+    ],
     "a bulk cancel reaches a dead letter": [
         *[send(run="r", delay=50), Action("dead-letter", sketch=Sketch(options=Options(run="r")))],
         *[Action("bulk"), Action("dead", number=2)],

@@ -216,6 +216,13 @@ class Lane:
         until(lambda: not self.database.execute(needed, [keys, self.name]).rowcount)
         self.database.execute("select gaia.delete_jobs(%s, %s::text[])", [self.name, keys[:1]])
 
+    def sweep_retried(self, runs: list[str]) -> None:
+        """The leader would come by itself, after a pause that grows to a minute."""
+        retried = "run = any (%s) and lifted_at is not null"
+        self.database.execute(f"update gaia.run_cancellation set sweep_at = '-infinity' where {retried}", [runs])
+        due = f"select from gaia.run_cancellation where {retried} and sweep_at = '-infinity'"
+        until(lambda: not self.database.execute(due, [runs]).rowcount)
+
     def pass_time(self, keys: list[str], runs: list[str], minutes: int) -> None:
         """The one way to move time: all times in the rows of these jobs go back. So other lanes keep their own clocks.
 

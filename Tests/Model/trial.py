@@ -255,6 +255,12 @@ class Trial(Handlers):
         if self.model.jobs:
             self.advance(JUMPS[action.number % len(JUMPS)])
 
+    def linger(self, _: Action) -> None:
+        """Waits until the leader has looked once more at each run that was retried. That must change nothing."""
+        self.note("let the leader look at the retried runs")
+        if not self.is_alone:
+            self.lane.sweep_retried(self.runs())
+
     def advance(self, minutes: int) -> None:
         """No handler runs for that long. Time stops at each timer, and goes on only if nothing has started."""
         model = self.model

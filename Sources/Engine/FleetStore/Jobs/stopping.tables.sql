@@ -39,7 +39,9 @@ create table gaia.run_cancellation (
     -- `lifted_at`: when a retry of the run has ended the cancellation. The row stays for some minutes: see lifting.functions.sql.
     -- `lift_seen_at`: when the leader first saw that. No transaction that began later can have seen the cancellation.
     lifted_at timestamptz,
-    lift_seen_at timestamptz
+    lift_seen_at timestamptz,
+    -- The cancelled jobs that this retry has seen and left alone, each as its gaia.key_hash. The leader must not retry them later.
+    left_alone bigint[] not null default '{}'
 );
 create index run_cancellation_due on gaia.run_cancellation (sweep_at) where run is not null;
 

@@ -3,13 +3,28 @@
 -- A claim reads gaia.run_cancellation without a lock. So until the retry commits, workers go on cancelling the jobs whose messages arrive,
 -- and the retry cannot see these jobs. A lock would make all claims wait for the retry's transaction, which can be an application's.
 -- So the retry only marks the request as lifted, and the leader retries such jobs afterwards.
+--
+-- Each job is judged once. A job that the retry has left alone stays cancelled, even if the reason goes away some minutes later. For
+-- example, nobody needed a child at the time of the retry, and then an operator repeats its caller.
 
--- Lists the jobs that a lifted request has cancelled, or is still stopping, and that have not run again since.
+-- Notes which of these locked jobs the retry of a run has judged, and has left cancelled.
+create or replace function gaia.note_left_alone(the_run text, subsystems text[], keys text[]) returns void
+language sql as $$
+    update gaia.run_cancellation set left_alone = left_alone || judged.hashes
+    from (
+        select array_agg(gaia.key_hash(job.subsystem, job.key)) as hashes
+        from unnest(subsystems, keys) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
+        where job.state = 'cancelled') judged
+    where hash = gaia.text_hash(the_run) and judged.hashes is not null
+$$;
+
+-- Lists the jobs that a lifted request has cancelled, or is still stopping, and that its retry has not judged yet.
 create or replace function gaia.missed_by_retry(request gaia.run_cancellation) returns setof gaia.job
 language sql stable as $$
     select job.* from gaia.jobs_of_run(request.run) job
     where (job.finished_at is null or job.state = 'cancelled' and (gaia.last_error(job.errors)).code = 'cancelled')
       and coalesce(job.retried_at, '-infinity') < request.lifted_at
+      and gaia.key_hash(job.subsystem, job.key) not in (select unnest(request.left_alone))
       -- A job can end long after it was cancelled, if it had to stop or wind down.
       and request.lift_seen_at >= least(
         (select requested_at from gaia.cancellation_by_key(job.subsystem, job.key)),
@@ -38,6 +53,7 @@ begin
     if missed.keys is not null then
         perform gaia.lock_for_retry(missed.subsystems, missed.keys);
         retried := gaia.run_again(missed.subsystems, missed.keys, false, '{}', 'run again with its run');
+        perform gaia.note_left_alone(request.run, missed.subsystems, missed.keys);
         -- A job that has not started may have an `always` dependency on these jobs, and must wait for them.
         perform gaia.wait_again(array_agg(subsystem), array_agg(key)) from (
             select subsystem, key from gaia.job

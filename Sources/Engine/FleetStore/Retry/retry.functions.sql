@@ -469,6 +469,7 @@ begin
         select (select ctid from gaia.cancellation where subsystem = job.subsystem and key = job.key and not is_decision)
         from gaia.job where was_cancelled and run = the_run and ends_as is null));
     retried := gaia.run_again(stopped.subsystems, stopped.keys, false, repeat, 'run again with its run');
+    perform gaia.note_left_alone(the_run, stopped.subsystems, stopped.keys) where was_cancelled;
     -- Jobs that have not started may depend on the jobs that now run again, and must wait for them. Without `repeat`, only an
     -- `always` dependency can have been met by such a job. The leader would notice that too, but a worker could be faster.
     perform gaia.wait_again(array_agg(subsystem), array_agg(key)) from gaia.job
