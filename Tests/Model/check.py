@@ -31,7 +31,6 @@ NOT_MODELLED = {
     "/v1/limits /v1/workers/{worker}/permit /v1/workers/{worker}/return-permit /v1/workers/{worker}/spend": "a limit only delays",
     "/v1/backlogs/{subsystem}/weights": "the model has a slot for every job",
     "/v1/bulk-actions/{id}/continue past_failures": "the model follows only the first wave of a retry",
-    "/v1/jobs/{subsystem}/{key}/reschedule": "it only changes a delay, as run-now does; RescheduleTests checks it",
     "/v1/forget": "an erasure ends the life of a job, and test_hidden.py checks it",
     "/v1/unpublished": "the model's broker refuses nothing; ContainmentTests checks them",
     "/v1/subsystems /v1/types /v1/tokens /v1/revocations": "they set the fleet up, and change no job",

@@ -57,6 +57,8 @@ class Comparison:
         """Attempts that the fleet has started, and the model has not."""
         self.in_broker: set[str] = set()
         """Jobs that can stay out of the ledger while their subsystem is paused."""
+        self.without_output: set[Job] = set()
+        """Jobs whose last attempt has returned a value that cannot be stored."""
         self.awaited_replies: dict[str, Job] = {}
         self.idempotency_keys: dict[tuple[object, ...], str] = {}
         self.compared: dict[object, object] = {}
@@ -159,6 +161,7 @@ class Comparison:
                 connection.close()
             elif job and job.state == "running" and job not in self.attempts and hello.keys().isdisjoint(("is_met", "undo")):
                 self.attempts[job] = Attempt(connection)
+                self.without_output.discard(job)
                 hello["is_met"] = "yes"
                 self.expect(f"the attempt of {job.key}", int(hello["attempt"]), job.attempt)
                 self.expect(f"the payload of {job.key}", int(hello["version"]), job.version)
@@ -212,6 +215,8 @@ class Comparison:
                 yield f"{job.key} is {state} ({record.get('wait')}) in the fleet, and {job.state} ({expected[1]}) in the model"
             inherited = record.get("subject"), record.get("run"), record.get("priority", 0)
             self.expect(f"the subject, run and priority of {job.key}", inherited, (job.subject, job.run, job.priority))
+            if job.state == "succeeded" and job in self.without_output:
+                self.expect(f"does {job.key} say why it has no output", "output_error" in record, True)
             self.compared[job] = *expected, job.ended_at
         yield from self.detailed_differences()
 

@@ -125,6 +125,15 @@ EXAMPLES = {
         *[Action("resolve", number=22), Action("resolve", pick=23), Action("resolve")],
     ],
     "a job does not expire during its delay": [send(delay=50, expiry=40)],
+    "a job is moved only to a time at which it can start": [
+        *[send(delay=50, expiry=2 * HOUR + 10), send(after="success"), Action("reschedule", number=2)],
+        *[Action("reschedule", 1, number=1), Action("reschedule"), Action("reschedule", number=23), work()],
+    ],
+    "an output that cannot be stored is no failure": [send(STEP), send(after="success"), work("ok", "unstorable")],
+    "a sleep until a time takes the time again after a retry": [
+        *[send(Instruction("sleep-until")), work(), Action("pass-time"), Action("cancel"), Action("retry")],
+        *[work(), Action("pass-time")],
+    ],
     "a schedule with a priority keeps the mode fair": [TICK, Action("mode")],
     "retention keeps a run whole": [
         *[send(SIGNAL, run="r"), send(type="brief", run="r", after="success"), work()],

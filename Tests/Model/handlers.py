@@ -143,7 +143,13 @@ class Handlers(Comparison):
                 attempt.steps = failed
                 return pass_on("failed")
         attempt.steps = []
-        return self.end(attempt, "ok" if job.is_undoing else self.fate().replace("stall", "ok"))
+        fate = "ok" if job.is_undoing else self.fate().replace("stall", "ok")
+        # Rule 1: the job has succeeded, whatever it returns. The model has no step that reads such an output.
+        if fate == "unstorable" and not (job.is_child or job.key.endswith("shared")):
+            self.log[-1] += " returns NaN"
+            self.without_output.add(job)
+            return self.end(attempt, "ok", "return-nan")
+        return self.end(attempt, fate.replace("unstorable", "ok"))
 
     def name_of(self, job: Job, instruction: Instruction) -> str:
         """The name under which the step is recorded."""
@@ -220,6 +226,7 @@ class Handlers(Comparison):
         while (fate := "ok" if step.verb == "beside" else self.fate()) in ("hang", "block", "stall"):
             self.log[-1] += " hangs"
             yield
+        fate = fate.replace("unstorable", "ok")
         self.log[-1] += f" ({fate})" * (fate != "ok")
         verb = {"ok": "return", "snooze": "snooze"}.get(fate, "fail")
         answer = attempt.connection.ask(verb, kind=fate, name=f"<{name}>", ms=HOUR * MINUTE_MS)
@@ -263,7 +270,7 @@ class Handlers(Comparison):
         """Does in the model what the puppet has been told."""
         model, name = self.model, wait.name
         if wait.verb not in ("call", "share"):
-            return model.wait(job, name, "sleep" if wait.verb == "sleep" else "signal", minutes_of(wait))
+            return model.wait(job, name, "sleep" if "sleep" in wait.verb else "signal", minutes_of(wait), "until" in wait.verb)
         key, sketch, version = self.child_of(job, wait)
         # A call that runs again after its success gets a new child, whose key the fleet chooses.
         if wait.verb == "call" and (revision := model.child_revision(job, name, key)):
@@ -356,7 +363,7 @@ def named(instruction: Instruction, name: str, has_undo: bool) -> Instruction:
 
 def minutes_of(wait: Instruction) -> int | None:
     """The second branch of a group waits longer than the first."""
-    return HOUR * (1 + wait.name.endswith("-1")) if wait.verb in ("sleep", "timed-signal") else None
+    return HOUR * (1 + wait.name.endswith("-1")) if wait.verb in ("sleep", "sleep-until", "timed-signal") else None
 
 
 def describe(sketch: Sketch) -> str:

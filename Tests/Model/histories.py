@@ -34,15 +34,15 @@ JUMPS = [40, 40, 10 * HOUR + 10, 8 * DAY + 10]
 # `once` is an at-most-once step, and `beside` one whose task is cancelled by a failure beside it. `share` calls a job that
 # others can call too. `race` puts a timeout of asyncio around a wait.
 INSTRUCTIONS = ["step", "step", "once", "beside", "sleep", "signal", "timed-signal", "call", "call", "share", "enqueue", "race"]
-INSTRUCTIONS += ["all", "first"]
+INSTRUCTIONS += ["all", "first", "sleep-until"]
 WAITS = ["sleep", "signal", "timed-signal", "call"]
 # What happens next in a handler. `hang` leaves it where it is. `block` does so too, and it then ignores a cancellation.
-# `stall` leaves it in the body of its next step.
-FATES = ["ok"] * 5 + ["transient", "transient", *["permanent"] * 4, "own", "snooze", "hang", "block", "stall"]
+# `stall` leaves it in the body of its next step. With `unstorable`, it returns a value that is not JSON.
+FATES = ["ok"] * 5 + ["transient", "transient", *["permanent"] * 4, "own", "snooze", "hang", "block", "stall", "unstorable"]
 ACTIONS = {"send": 5, "work": 16, "pass-time": 3, "cancel": 3, "retry": 8, "advice": 3, "signal": 3, "repeat": 1, "pause": 2}
 ACTIONS |= {"cancel-run": 2, "retry-run": 5, "bulk": 2, "resolve": 5, "skip": 4, "run-now": 1, "tick": 1, "crash": 2, "mode": 1}
 ACTIONS |= {"finish": 1, "burst": 2, "deploy": 3, "wake": 1, "dead-letter": 1, "dead": 1, "reuse": 2, "hurry": 2, "take-back": 1}
-ACTIONS |= {"give-up": 2}
+ACTIONS |= {"give-up": 2, "reschedule": 2}
 
 FEATURES = {
     "undo": [],

@@ -253,13 +253,13 @@ class Model:
             self._start_afresh(job)
         return self._result(step)
 
-    def wait(self, job: Job, name: str, kind: Literal["sleep", "signal"], time: int | None) -> str:
+    def wait(self, job: Job, name: str, kind: Literal["sleep", "signal"], time: int | None, is_until: bool) -> str:
         if name not in job.steps or job.steps[name].state != "waiting":
             if kind == "signal" and job.options.debounce:
                 return "step.invalid"
             step = self._begin(job, name, kind, has_undo=False)
-            # A sleep that a retry has reopened keeps its time.
-            step.state, step.until = "waiting", (kind == "sleep" and step.until) or (time and self.now + time)
+            # A sleep that a retry has reopened keeps its end, unless the handler names a time.
+            step.state, step.until = "waiting", (kind == "sleep" and not is_until and step.until) or (time and self.now + time)
         return self._ask(job, name)
 
     def child_revision(self, job: Job, name: str, key: str) -> int:
@@ -602,6 +602,14 @@ class Model:
         for step in self._awaited_steps(job):
             step.until = self.now
         job.not_before = min(job.not_before, self.now)
+
+    def reschedule(self, job: Job, delay: int) -> None:
+        """Moves a job that waits for a time or for other jobs. It still waits for those jobs."""
+        if job.state != "waiting" or job.ending or not (job.not_before > self.now or self._waits_for_jobs(job)):
+            raise Refused("it is due, or does not wait for a time")
+        if any(limit and self.now + delay >= limit for limit in (job.deadline_at, job.expires_at)):
+            raise Refused("rule 10: it would never start")
+        job.not_before = self.now + delay
 
     def wake(self, job: Job) -> None:
         """The job meets the code of a deploy. Its waits stay open."""

@@ -13,9 +13,10 @@ An undo runs after its handler has ended, so it has its own connection. It begin
 import asyncio
 import contextlib
 import json
+import math
 import os
 from collections.abc import AsyncIterator
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any
 
@@ -57,10 +58,10 @@ class Puppet:
                 if not is_stubborn:
                     raise
 
-    async def perform(self, version: int) -> None:
+    async def perform(self, version: int) -> float:
         job, error = self.job, BaseException()
         order = await self.ask(job=job.key, attempt=str(job.attempt), version=str(version), key=job.idempotency_key)
-        while order["verb"] not in ("return", "fail", "snooze"):
+        while order["verb"] not in ("return", "return-nan", "fail", "snooze"):
             if order["verb"] == "raise":
                 raise error
             try:
@@ -75,6 +76,7 @@ class Puppet:
                 error, result = raised, getattr(raised, "code", type(raised).__name__)
             order = await self.ask(is_stubborn=order["verb"] == "block", result=result)
         end(order)
+        return math.nan if order["verb"] == "return-nan" else 0.0
 
     async def obey(self, order: Order) -> str:
         """Returns `ok`. For `first`, it returns the name of the winner."""
@@ -98,6 +100,8 @@ class Puppet:
                 await step(name, body, undo=self.undo(order), inserted="inserted" in order, **renamed, **policy)
             case "sleep":
                 await job.sleep(name, time or timedelta())
+            case "sleep-until":
+                await job.sleep_until(name, datetime.now(UTC) + (time or timedelta()))
             case "signal":
                 await job.signal(name, within=time)
             case "race":
@@ -153,10 +157,10 @@ async def connect(job: Job) -> AsyncIterator[Puppet]:
         writer.close()
 
 
-async def handle(parameters: dict[str, Any], job: Job) -> None:
+async def handle(parameters: dict[str, Any], job: Job) -> float:
     job._attempt.step_grace_seconds = 0  # A body that hangs would only use it up.
     async with connect(job) as puppet:
-        await puppet.perform(parameters["version"])
+        return await puppet.perform(parameters["version"])
 
 
 for kind in "work", "brief", "saga", "once":

@@ -9,7 +9,7 @@ from typing import Any
 
 from rig import until
 
-from comparing import Mismatch, choose
+from comparing import MINUTE_MS, Mismatch, choose
 from handlers import Handlers, describe, describe_script
 from histories import JUMPS, Action, Instruction, Sketch
 from jobs import HOUR, STOPPED, WEEK, Job, Letter, Options, Undecided
@@ -553,6 +553,20 @@ class Trial(Handlers):
         if job := self.choose(action, waits_for_time):
             route = "POST /v1/jobs/{subsystem}/{key}/run-now"
             self.both(f"run {job.key} now", lambda: self.model.run_now(job), lambda: self.post(route, job))
+
+    def reschedule(self, action: Action) -> None:
+        # A paused job can still be in a pause of 100 ms, which the model does not count. A debounced one has a time of its own.
+        job = self.choose(action, lambda job: (job.state == "waiting" or action.number == 23) and not job.options.debounce)
+        if not job or self.model.paused:
+            return
+        route, delay = "POST /v1/jobs/{subsystem}/{key}/reschedule", [0, 25, 4 * HOUR][action.number % 3]
+
+        def in_fleet() -> bool:
+            if action.number % 2:
+                return self.post(route, job, at=(datetime.now(UTC) + timedelta(minutes=delay)).isoformat())
+            return self.post(route, job, delay_ms=delay * MINUTE_MS)
+
+        self.both(f"move {job.key} to {delay} minutes from now", lambda: self.model.reschedule(job, delay), in_fleet)
 
     def pause(self, action: Action) -> None:
         if self.model.paused:

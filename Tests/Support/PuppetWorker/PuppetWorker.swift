@@ -10,10 +10,10 @@ enum PuppetWorker {
             let subsystem = ProcessInfo.processInfo.environment["PUPPET_SUBSYSTEM"] ?? "puppet"
             let definitions = try ["work", "brief", "saga", "once"].map { name in
                 JobDefinition(Script.self, isRepeatable: name != "once", undoesOnFailure: name == "saga") {
-                    (script, context) -> Void in
+                    (script, context) -> Double in
                     // A body that hangs would only use it up.
                     context.setStepGrace(.zero)
-                    try await Puppet(context).perform(script)
+                    return try await Puppet(context).perform(script)
                 }.renamed(try JobType(validating: "\(subsystem).\(name).v1"))
             }
             return [try Worker(settings, definitions: definitions, logger: logger)]
@@ -22,6 +22,7 @@ enum PuppetWorker {
 }
 
 private struct Script: JobParameters {
+    typealias Output = Double
     static let type: JobType = "puppet.work.v1"
     var name: String
     var version: Int
@@ -116,7 +117,7 @@ private final class Puppet: Sendable {
 
     private func hangUp() { shutdown(socket.fileDescriptor, Int32(SHUT_RDWR)) }
 
-    func perform(_ script: Script) async throws {
+    func perform(_ script: Script) async throws -> Double {
         defer { hangUp() }
         var lastError: any Error = OwnError()
         var order = try await ask([
@@ -126,7 +127,10 @@ private final class Puppet: Sendable {
         while true {
             switch order.verb {
             case "raise": throw lastError
-            case "return", "fail", "snooze": return try end(order)
+            case "return-nan": return .nan
+            case "return", "fail", "snooze":
+                try end(order)
+                return 0
             case "block": order = try await ask(["result": "ok"], isStubborn: true)
             default:
                 var result: String
@@ -174,6 +178,8 @@ private final class Puppet: Sendable {
                 name, { try await self.branch(branches[0]) }, { try await self.branch(branches[1]) })
         case ("removed", _): try await context.removed(name)
         case ("sleep", _): try await context.sleep(name, for: .milliseconds(order.ms ?? 0))
+        case ("sleep-until", _):
+            try await context.sleep(name, until: Date(timeIntervalSinceNow: Double(order.ms ?? 0) / 1_000))
         case ("signal", _):
             try await context.signal(JobSignal<RawJSON>(name), within: order.ms.map { .milliseconds($0) })
         case ("call", let child?):
