@@ -39,6 +39,7 @@ class StepsWork:
     child: str
     fails: bool
     doubt: str
+    hasUndo: bool  # Always false here. A Swift session that runs the child needs the member.
 
 
 async def report(job: Job | PlainJob, step: str, nonce: str, more: dict[str, str]) -> None:
