@@ -49,8 +49,8 @@ class Snippet:
     def source(self, before: str = "", after: str = "", imports: str = "", place: str | None = None) -> str:
         """A file for the compiler, with the surroundings of `place` or else of its page. Errors name the line of the page."""
         own = "".join(f"{line}\n" for line in IMPORT.findall(self.code))
-        body = f'#sourceLocation(file: "{self.page}", line: {self.line})\n{IMPORT.sub("", self.code)}#sourceLocation()\n'
-        return f"{imports}{own}{surroundings(place or self.page)}\n{before}\n{body}{after}\n"
+        location = f'#sourceLocation(file: "{self.page}", line: {self.line - 1})'
+        return f"{imports}{own}{surroundings(place or self.page)}\n{location}\n{before}\n{IMPORT.sub('', self.code)}{after}\n"
 
 
 def surroundings(page: str) -> str:
