@@ -533,8 +533,8 @@ let package = Package(
         api.tests(
             "GAIAFleetTests",
             [
-                "GAIAFleetSubsystems", "FleetConfiguration", "FleetModel", "FleetStack", "FleetStore", "FleetTestKit",
-                "TestSupport",
+                "GAIAFleetSubsystems", "FleetConfiguration", "FleetModel", "FleetObservability", "FleetStack",
+                "FleetStore", "FleetTestKit", "TestSupport",
             ]),
         api.tests(
             "GAIAFleetClientTests",

@@ -13,8 +13,8 @@ extension Worker {
     ///   - definitions: the job types and their handlers.
     ///   - subsystems: more handlers, which have resources. The worker closes them in this order when it ends.
     ///   - logger: gets the worker's log lines.
-    /// - Throws: ``ConfigurationError`` if a setting is missing or invalid, or would have no effect, such as `admin.listen`. Also if a
-    ///   type has two handlers, or a schedule is not valid.
+    /// - Throws: ``ConfigurationError`` if a setting is missing or invalid, a type has two handlers, or a schedule is not valid. Also if a
+    ///   variable such as `GAIA_ADMIN_LISTEN` asks for something that needs `Monitoring`.
     public convenience init(
         _ settings: FleetConfiguration, definitions: [JobDefinition] = [], subsystems: [any Subsystem] = [],
         logger: Logger

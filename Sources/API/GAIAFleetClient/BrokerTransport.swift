@@ -90,12 +90,13 @@ package final class BrokerTransport: JobTransport {
 
     /// - Returns: a link whose reply queue exists.
     private func connected(within limit: Duration) async throws -> BrokerLink {
-        let link = open()
+        _ = open()
         guard try await pending.awaitQueue(within: limit) else {
             throw FleetClientError.unavailable(
                 "no reply queue could be declared within \(limit); check that the broker is reachable")
         }
-        return link
+        // Another call can have replaced the link while we waited.
+        return open()
     }
 
     // MARK: The ledger

@@ -19,9 +19,7 @@ extension FleetClient {
             try await draft.send(producer: name, payloadBytesMax: payloadBytesMax) {
                 try await transport.put(schedule: $0)
             }
-        } catch let error
-            as ScheduleRefusal
-        {
+        } catch let error as ScheduleRefusal {
             throw FleetClientError.invalid(error.description)
         }
     }

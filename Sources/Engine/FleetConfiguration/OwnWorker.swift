@@ -14,7 +14,10 @@ package struct BuiltInChoice: Subsystem {
 }
 
 extension FleetConfiguration {
-    /// What a worker in a user's own program is made from. Each setting of a worker has its effect there, or is refused here.
+    /// What a worker in a user's own program is made from. No setting of a worker is ignored silently there.
+    ///
+    /// The program can share its settings with `gaia worker` and with other services. So a setting without an effect is only a warning,
+    /// unless it is probably meant for this program.
     ///
     /// - Parameter isMonitored: whether the caller serves `admin.listen` and `trace.url`.
     package func ownWorker(
@@ -34,49 +37,62 @@ extension FleetConfiguration {
         } catch {
             throw ConfigurationError("\(error)")
         }
-        if let other = configuration.settings.slots.keys.filter({ !names.contains($0) }).min() {
-            throw ConfigurationError(
-                "worker.slots.\(other)",
-                "this program has no subsystem '\(other)', only \(names.joined(separator: ", ")); correct the name, or remove it"
-            )
-        }
+        var unused = try unusedSlots(configuration.settings.slots, of: names)
         if !workerCredentials.isEmpty, builtIn.isSubset(of: ["file"]) {
-            throw ConfigurationError(
-                "worker.credentials",
-                "only the built-in subsystems api, browser, network and process use it, and this worker has none of them; "
-                    + "remove it from the settings of this program")
+            unused.append(
+                ("worker.credentials", "only the built-in subsystems api, browser, network and process use it"))
         }
-        try refuseUnusedMonitoring(isMonitored: isMonitored)
-        return (configuration, try configured(logger))
-    }
-
-    private func refuseUnusedMonitoring(isMonitored: Bool) throws(ConfigurationError) {
-        for (section, main) in [("admin.", "admin.listen"), ("trace.", "trace.url")] {
-            let isOn = text(of: main) != nil
-            if isOn, isMonitored { continue }
-            // A settings file can spell out the defaults.
-            let unused = Self.settings.map(\.description).first { setting in
-                setting.key.hasPrefix(section) && ![nil, setting.fallback].contains(text(of: setting.key))
-            }
-            guard let unused else { continue }
-            throw ConfigurationError(
-                unused.key,
-                isMonitored
-                    ? "it has no effect without \(main); set that too, or remove it"
-                    : "this worker cannot use it; remove it, or create the worker with Monitoring.services")
-        }
-    }
-
-    /// The program can pass a logger that it has not made with ``logger(_:)``.
-    private func configured(_ logger: Logger) throws(ConfigurationError) -> Logger {
-        if logger.handler is FleetLogHandler { return logger }
-        guard logFormat == .text else {
-            throw ConfigurationError(
-                "log.format",
-                "this worker has the program's own logger; remove it, or create the logger with settings.logger")
-        }
+        unused += unusedMonitoring(isMonitored: isMonitored)
+        // The program can pass a logger that it has not made with ``logger(_:)``.
         var logger = logger
-        if text(of: "log.level") != nil { logger.logLevel = logLevel }
-        return logger
+        if !(logger.handler is FleetLogHandler) {
+            if text(of: "log.level") != nil { logger.logLevel = logLevel }
+            if logFormat != .text { unused.append(("log.format", "it needs a logger from settings.logger")) }
+        }
+        for (key, reason) in unused {
+            // A variable cannot unset what a shared file has set, so only a variable stops the start.
+            let isVariable = environment[SettingDescription.variable(of: key)]?.isEmpty == false
+            if isVariable, ["admin.listen", "trace.url", "log.format"].contains(key) {
+                throw ConfigurationError(key, "this worker cannot use it, because \(reason); change that, or remove it")
+            }
+            logger.warning("the setting \(key) has no effect in this worker, because \(reason)")
+        }
+        return (configuration, logger)
+    }
+
+    /// The subsystems of `gaia worker`. These names are no misspellings, even if the program has a similar one, such as `files`.
+    private static let subsystemsOfGaia: Set = ["api", "browser", "file", "gaia", "network", "process"]
+
+    private typealias UnusedSetting = (key: String, reason: String)
+
+    /// The slots of other programs' subsystems.
+    ///
+    /// - Throws: if one of these names looks like a misspelling of a subsystem of this program.
+    private func unusedSlots(_ slots: [String: Int], of names: [String]) throws(ConfigurationError) -> [UnusedSetting] {
+        var unused: [UnusedSetting] = []
+        for other in slots.keys.sorted() where !names.contains(other) {
+            let key = "worker.slots.\(other)"
+            let reason = "this program has no subsystem '\(other)', only \(names.joined(separator: ", "))"
+            if !Self.subsystemsOfGaia.contains(other), let meant = names.filter({ slots[$0] == nil }).closest(to: other)
+            {
+                throw ConfigurationError(
+                    key, "\(reason); correct the name, or if it is for another program, set worker.slots.\(meant) too")
+            }
+            unused.append((key, reason))
+        }
+        return unused
+    }
+
+    private func unusedMonitoring(isMonitored: Bool) -> [UnusedSetting] {
+        var unused: [UnusedSetting] = []
+        for (section, main) in [("admin.", "admin.listen"), ("trace.", "trace.url")] {
+            if isMonitored, text(of: main) != nil { continue }
+            let reason = isMonitored ? "\(main) is not set" : "it needs a worker from Monitoring.services"
+            for setting in Self.settings.map(\.description) where setting.key.hasPrefix(section) {
+                // A settings file can spell out the defaults.
+                if let given = text(of: setting.key), given != setting.fallback { unused.append((setting.key, reason)) }
+            }
+        }
+        return unused
     }
 }

@@ -15,6 +15,14 @@ extension Worker {
             guard let schedule = CronSchedule(document.with { $0.producer = CronSchedule.declaredSender }) else {
                 continue
             }
+            // If two services both declared "nightly", each start of one would delete the schedule of the other.
+            let stored = try await store.schedule(named: schedule.job.key)
+            if let stored, !subsystems.contains(String(stored.type.prefix { $0 != "." })) {
+                let command: ShellCommand = "gaia cron remove \(stored.name)"
+                throw ScheduleRefusal(
+                    stored.name,
+                    "a schedule for \(stored.type) has this name; choose another, or remove that one: \(command)")
+            }
             do { _ = try await store.firstTick(of: schedule) } catch {
                 guard error is UnknownZone || error is InvalidJobDocument else { throw error }
                 throw ScheduleRefusal(schedule.job.key, "\(error)")

@@ -175,6 +175,24 @@ struct ScheduleKitTests {
         #expect(listed.map(\.type.name) == ["options.note.v2"])
     }
 
+    @Test("A scheduled job and its children know the tick, and other jobs have none")
+    func tick() async throws {
+        let name = "cron/reports/nightly/2030-01-01T00:00Z"
+        let time = Date(timeIntervalSince1970: 1_893_456_000)
+        let cases: [(key: String, run: String?, tick: Date?)] = [
+            (name, nil, time), ("child", name, time), ("\(name)/2031-01-01T00:00Z", name, time),
+            ("cron/nightly/run-1", nil, nil), ("cron/nightly/2030-13-01T00:00Z", nil, nil), ("cron//", nil, nil),
+            ("day/nightly/2030-01-01T00:00Z", nil, nil),
+        ]
+        for (key, run, tick) in cases {
+            let definition = JobDefinition(Note.self) { _, context in
+                if context.tick != tick { throw InvalidParameters("the tick is wrong") }
+            }
+            let result = try await JobRunner([definition]).run(Note(), key: key, options: JobOptions(run: run))
+            #expect(result.state == .succeeded, "\(key)")
+        }
+    }
+
     @Test("A client and a runner refuse the same schedules, and say why")
     func invalid() async {
         func with(_ options: JobOptions) -> JobSchedule<Note> {

@@ -1,5 +1,6 @@
 import FleetConfiguration
 import FleetModel
+import FleetObservability
 import FleetStore
 import FleetTestKit
 import Foundation
@@ -66,6 +67,17 @@ struct OwnWorkerSettingsTests {
         return "no error"
     }
 
+    private func warnings(_ given: [String: String], file: String = "", isMonitored: Bool = false) throws -> [String] {
+        var environment = Self.servers
+        for (key, text) in given { environment[SettingDescription.variable(of: key)] = text }
+        let lines = ObservedValue<[String]>([])
+        let logger = Logger(label: "own") { FleetLogHandler($0, .text) { line in lines.update { $0.append(line) } } }
+        _ = try FleetConfiguration(file: (name: "gaia.yaml", text: file), environment: environment).ownWorker(
+            definitions: [Order.definition, Report.definition()], subsystems: [], logger: logger,
+            isMonitored: isMonitored)
+        return lines.value
+    }
+
     /// What a setting can change, as text.
     private func effects(_ given: [String: String]) throws -> [String] {
         let (configuration, logger) = try own(given)
@@ -76,7 +88,7 @@ struct OwnWorkerSettingsTests {
         ]
     }
 
-    @Test("Each setting has an effect, or is refused with its name")
+    @Test("Each setting has an effect, or an error or a warning names it")
     func all() throws {
         let special = [
             "worker.subsystems": "shop",
@@ -98,7 +110,8 @@ struct OwnWorkerSettingsTests {
             do {
                 let changed = try effects([setting.key: text])
                 let plain = try effects([:])
-                #expect(changed != plain, "\(setting.key) is ignored")
+                let isNamed = try warnings([setting.key: text]).contains { $0.contains(setting.key) }
+                #expect(changed != plain || isNamed, "\(setting.key) is ignored")
             } catch {
                 #expect("\(error)".contains(setting.key), "\(error)")
             }
@@ -113,11 +126,32 @@ struct OwnWorkerSettingsTests {
     }
 
     @Test("With Monitoring, the settings of the admin address and of traces need that address")
-    func monitoring() {
-        #expect(refusal { _ = try own(["admin.listen": "9464", "admin.token": "t"], isMonitored: true) } == "no error")
-        #expect(refusal { _ = try own(["admin.token": "t"], isMonitored: true) }.contains("without admin.listen"))
-        #expect(refusal { _ = try own(["trace.ratio": "0.5"], isMonitored: true) }.contains("without trace.url"))
-        #expect(refusal { _ = try own(["trace.ratio": "1"]) } == "no error")
+    func monitoring() throws {
+        #expect(try warnings(["admin.listen": "9464", "admin.token": "t"], isMonitored: true).isEmpty)
+        #expect(try warnings(["admin.token": "t"], isMonitored: true).joined().contains("admin.listen is not set"))
+        #expect(try warnings(["trace.ratio": "0.5"], isMonitored: true).joined().contains("trace.url is not set"))
+        #expect(try warnings(["trace.ratio": "1"]).isEmpty)
+    }
+
+    @Test("The settings of other workers are warnings, but a variable that asks for monitoring is refused")
+    func shared() throws {
+        let file = """
+            worker:
+              slots: {api: 5, ship: 2, shop: 3}
+              credentials: {a: {kind: password, env: GAIA_SECRET_A, hosts: [a.org]}}
+            admin: {listen: 9464}
+            trace: {url: "http://collector:4318/v1/traces"}
+            """
+        let lines = try warnings(["admin.token_file": "/etc/gaia/token", "worker.slots.browser": "2"], file: file)
+        let keys = [
+            "worker.slots.api", "worker.slots.browser", "worker.slots.ship", "worker.credentials", "admin.listen",
+            "admin.token_file", "trace.url",
+        ]
+        #expect(lines.count == keys.count)
+        for key in keys { #expect(lines.joined().contains("the setting \(key) has no effect")) }
+        for key in ["admin.listen", "trace.url"] {
+            #expect(refusal { _ = try own([key: "9464"]) }.contains("Monitoring.services"))
+        }
     }
 
     @Test("A built-in subsystem that worker.subsystems leaves out is not created, but can keep its settings")
@@ -213,6 +247,19 @@ struct OwnWorkerTests {
             #expect(failure.status == .configuration)
             #expect(failure.description.hasPrefix("the schedule 'bad'") && failure.description.contains(advice))
             #expect(try await fleet.store.schedules().isEmpty)
+        }
+    }
+
+    @Test("A worker does not replace the schedule of another service that has the same name")
+    func sameName() async throws {
+        try await TestFleet.use(workers: 0, dispatchers: 0) { fleet in
+            try await serve([Report.definition(JobSchedule("yearly", cron: "@yearly", Report()))], settings(fleet))
+            let schedule = JobSchedule("yearly", cron: "@yearly", Order())
+            let other = JobDefinition(Order.self, schedules: [schedule]) { _, _ in }
+            let worker = try Worker(settings(fleet), definitions: [other], logger: testLogger)
+            let error = await #expect(throws: ScheduleRefusal.self) { try await worker.run() }
+            #expect(error?.description.contains("a schedule for test.report.v1 has this name") == true)
+            #expect(try await fleet.store.schedules().map(\.type) == ["test.report.v1"])
         }
     }
 

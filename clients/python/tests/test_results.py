@@ -101,3 +101,17 @@ def test_a_worker_reports_unstorable_values_and_the_progress_before_a_wait(rig: 
     waiting = rig.send("remind", {"at": (datetime.now(UTC) + timedelta(1)).isoformat()}, key="later")
     until(lambda: (waiting.record() or {}).get("wait") == "sleeping")
     assert record(waiting)["progress"]["note"] == "reserved"
+
+
+@pytest.mark.parametrize(
+    ("key", "tick"),
+    [("cron/a/b/2030-01-01T00:00Z", START), ("cron/a/run-1", None), ("cron/a/2030-13-01T00:00Z", None), ("order-17", None)],
+)
+def test_a_scheduled_job_knows_its_tick(key: str, tick: datetime | None) -> None:
+    ticks: list[datetime | None] = []
+
+    def report(params: dict[str, Any], job: PlainJob) -> None:
+        ticks.append(job.tick)
+
+    testing.run(Fleet().job("a.report.v1")(report), {}, key=key)
+    assert ticks == [tick]

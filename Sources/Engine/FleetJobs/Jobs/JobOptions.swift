@@ -104,7 +104,12 @@ extension Job {
         if case .schedule(let times) = entrance { cron = times }
         let document = JobDocument(
             job: self, payload: try RawJSON(payload).text, delay: delay, cron: cron, after: after)
-        _ = try JobDocument(Array(document.line.utf8))
+        if case .send = entrance, options == JobOptions() {
+            // Most jobs have no options. It would be slow to write and read their whole document only to check the key.
+            if let flaw = Job.flaw(inKey: key) { throw InvalidJobDocument(flaw) }
+        } else {
+            _ = try JobDocument(Array(document.line.utf8))
+        }
         if let flaw = after.flaw(for: [self]) { throw InvalidJobDocument(flaw) }
         if let flaw = document.flawInContent(for: entrance, payloadBytesMax: payloadBytesMax) {
             throw InvalidJobDocument(flaw)

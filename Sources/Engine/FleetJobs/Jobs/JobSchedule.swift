@@ -1,3 +1,9 @@
+#if canImport(FoundationEssentials)
+import FoundationEssentials
+#else
+import Foundation
+#endif
+
 /// Creates a job at fixed times, like cron. Each of these times is a *tick*.
 ///
 /// ```swift
@@ -30,6 +36,21 @@ public struct JobSchedule<Parameters: JobParameters>: Sendable {
                 job, CronRequest(expression: try CronExpression(cron), zone: zone, catchUp: catchUp, overlap: overlap)
             )
         }
+    }
+}
+
+extension JobContext {
+    /// The time for which a schedule has created this job. It stays the same if the job starts late or is retried, so use it to choose
+    /// the day of a report. Children have it too, unless they have another run.
+    ///
+    /// It is nil for other jobs, and for those of `gaia cron run`. In a test, use a key such as `cron/nightly/2027-01-31T03:00Z`.
+    public var tick: Date? {
+        // A tick's job has the same text as its key and as its run.
+        let parts = (run ?? key).utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false)
+        guard parts.count >= 3, parts[0].elementsEqual("cron".utf8), let time = parts.last,
+            time.last == UInt8(ascii: "Z")
+        else { return nil }
+        return RFC3339.date(String(decoding: time.dropLast(), as: UTF8.self) + ":00Z")
     }
 }
 

@@ -1,6 +1,7 @@
 """The state of one run of a handler: its requests, its log, and the outcome that an error means."""
 
 import logging
+import re
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -8,7 +9,7 @@ from concurrent import futures
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Literal
 from weakref import WeakSet
@@ -299,6 +300,18 @@ class JobFacts:
         self.attempt: int = attempt.claim["attempt"]
         self.subject: str | None = attempt.claim.get("subject")
         self.run: str | None = attempt.claim.get("run")
+
+    @property
+    def tick(self) -> datetime | None:
+        """The time for which a schedule has created this job or its parent, in UTC. It stays the same if the job starts late.
+
+        None for other jobs, and for those of `gaia cron run`. In a test, use a key such as `cron/nightly/2027-01-31T03:00Z`.
+        """
+        match = re.fullmatch(r"cron/.+/(\d{4}-\d\d-\d\dT\d\d:\d\dZ)", self.run or self.key)
+        try:
+            return datetime.fromisoformat(match[1]) if match else None
+        except ValueError:
+            return None
 
     def step_key(self, name: str, *, formerly: str | None = None) -> str:
         """The idempotency key of a step, or of its undo as `undo:NAME`.
