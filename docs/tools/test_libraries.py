@@ -106,6 +106,7 @@ def test_the_python_column_is_true_and_complete() -> None:
 
 def test_plain_and_async_handlers_have_the_same_abilities() -> None:
     def arguments(owner: type) -> dict[str, list[str]]:
-        return {name: list(inspect.signature(one).parameters) if one else [] for name, one in python_members(owner).items()}
+        members = python_members(owner).items()
+        return {name: list(inspect.signature(one).parameters) if callable(one) else [] for name, one in members}
 
     assert arguments(gaia_fleet.PlainJob) == arguments(gaia_fleet.Job)

@@ -3,7 +3,13 @@
 extension JobDocument {
     /// Why the job would be refused after it was sent, or nil.
     func flawInContent(for entrance: JobEntrance, payloadBytesMax: Int?) -> String? {
-        if let flaw = payloadBytesMax.flatMap({ flaw(inSizeOver: $0) }) { return flaw }
+        if let flaw = payloadBytesMax.flatMap({ flaw(inSizeOver: $0) }) {
+            switch entrance {
+            case .send, .transaction:
+                return flaw + ". If your fleet has a higher limit, give it to the client as 'payloadBytesMax'"
+            case .enqueue, .call, .schedule: return flaw
+            }
+        }
         if let flaw = job.producer.flatMap({ Job.flaw(inShortText: $0) }) { return "the name of its producer \(flaw)" }
         switch entrance {
         case .transaction, .enqueue, .call: if let flaw = flawInJSONB { return flaw }
