@@ -124,7 +124,19 @@ extension Worker {
             // A release that has run before must be able to restart during a deploy, and to come back after one. It parks the new jobs.
             guard let latest = schemas.first, !schemas.contains(own) else { continue }
             let losses = SchemaFit.losses(from: latest, to: own)
-            if !losses.isEmpty { throw UnfitType(definition.type, losses: losses) }
+            guard let loss = losses.first else { continue }
+            if try await mayHaveJobs(definition.type) { throw UnfitType(definition.type, losses: losses) }
+            logger.warning(
+                "\(definition.type) has changed: \(loss); no such job waits, but one with the old payload would be parked"
+            )
         }
+    }
+
+    /// False if the type is idle, as on the machine of a developer. The ledger does not know the jobs that are still in the queue.
+    private func mayHaveJobs(_ type: JobType) async throws -> Bool {
+        if try await store.isInUse(type) { return true }
+        let queue = FleetBroker.jobsQueue(type.subsystem)
+        let status = try await AMQPSession.withConnection(configuration.amqp) { try await $0.queueStatus(queue) }
+        return (status?.messages ?? 0) > 0
     }
 }

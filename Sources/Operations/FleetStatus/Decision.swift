@@ -105,11 +105,11 @@ extension Rules {
             .warning,
             count == 1
                 ? "A deploy has stopped \(first.identity)\(cause).\(blocks)"
-                : "A deploy has stopped \(Format.capped(count)) jobs, among them \(Self.names(of: jobs)): their handlers skip recorded steps.",
+                : "A deploy has stopped \(Format.capped(count)) jobs, among them \(Self.names(of: jobs)): their handlers do not fit their recorded steps.",
             "declare the change in the handler or deploy the old code, and retry",
             command: "see \(shell: "gaia job explain \(first.identity)")",
             link: count == 1
-                ? first.link : .init("Show the jobs", "/jobs", ["state": "indeterminate", "error": "step.skipped"]),
+                ? first.link : .init("Show the jobs", "/jobs", ["state": "indeterminate", "error": first.code ?? ""]),
             decisions: jobs.map(\.decision))
     }
 
@@ -169,7 +169,7 @@ extension Rules {
 
 extension UndecidedJob {
     fileprivate var isIndeterminate: Bool { state == JobState.indeterminate.rawValue }
-    fileprivate var isStoppedByDeploy: Bool { !isWindingDown && code == "step.skipped" }
+    fileprivate var isStoppedByDeploy: Bool { !isWindingDown && (code == "step.skipped" || code == "step.undecodable") }
     fileprivate var obstacle: StepObstacle? {
         guard isIndeterminate else { return nil }
         return StepObstacle(code: code, step: step, startedSteps: startedSteps, isWindingDown: isWindingDown)

@@ -18,6 +18,8 @@ package enum StepObstacle: Sendable, Equatable {
     case interrupted
     /// The handler came to a new step, and had not reached this one.
     case skipped(String)
+    /// The handler cannot decode the result or the signal that this step has recorded.
+    case undecodable(String)
 
     /// Nil if the job was only interrupted, and does not wind down.
     ///
@@ -35,8 +37,8 @@ package enum StepObstacle: Sendable, Equatable {
             return
         }
         guard isWindingDown else {
-            guard code == "step.skipped", let step else { return nil }
-            self = .skipped(step)
+            guard code == "step.skipped" || code == "step.undecodable", let step else { return nil }
+            self = code == "step.skipped" ? .skipped(step) : .undecodable(step)
             return
         }
         let name: String? = step.map { StepUndo.step(undoneBy: $0) ?? $0 }
@@ -65,6 +67,7 @@ package enum StepObstacle: Sendable, Equatable {
         case .stepsLost: "a failover or a restore may have lost the record of a step that needs an undo"
         case .interrupted: "an attempt to undo its steps may have taken effect"
         case .skipped(let step): "its handler has skipped the recorded step '\(step)'"
+        case .undecodable(let step): "its handler cannot decode what the step '\(step)' has recorded"
         }
     }
 
@@ -103,6 +106,13 @@ package enum StepObstacle: Sendable, Equatable {
             ]
         case .stepsLost: return [Decision.Choice("Nothing is left to undo", "retry", job), giveUp]
         case .interrupted: return [Decision.Choice("Go on undoing", "retry", job), giveUp]
+        case .undecodable(let step):
+            return [
+                Decision.Choice("Retry with the present code", "retry", job),
+                resolve("Correct its result", step, "succeeded", input: Decision.Input.result),
+                Decision.Choice("Repeat the step, or drop its signal", "retry", job.merging(["repeat": step]) { $1 }),
+                Decision.Choice("Discard", "resolve", job.merging(["decision": "discarded"]) { $1 }),
+            ]
         case .skipped(let step):
             return [
                 Decision.Choice("Retry with the present code", "retry", job),
@@ -159,6 +169,16 @@ extension RetryAdvice {
         case .interrupted:
             first = "Find out which undos took effect, and resolve those. Then retry the job."
             options = [try await retryCommand(job).map { "To run the remaining undos: \($0)" }]
+        case .undecodable(let step):
+            first =
+                "If a deploy has changed the type, deploy the old code, or code that accepts the recorded value. "
+                + "In Swift, make a new member optional, or use DecodableWithDefaults."
+            options = [try await retryCommand(job).map { "Then: \($0)" }]
+            if try await store.stoppedJob(job)?.undecodableSignal == nil {
+                options.append("If the result itself is wrong: \(resolve(step, as: "succeeded")) --output JSON")
+            } else if let drop = try await retryCommand(job, repeating: [step]) {
+                options.append("If the signal itself is wrong, drop it and send another: \(drop)")
+            }
         case .skipped(let step):
             first =
                 "Do not skip the step if it was only renamed: it would run again under its new name. "

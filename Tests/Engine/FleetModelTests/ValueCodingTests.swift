@@ -285,6 +285,47 @@ struct SchemaInferenceTests {
         #expect(member(Email.self) == .string())
     }
 
+    @Test("A type that traps on made-up data allows any value, and the process goes on")
+    func trapping() {
+        struct Checked: Codable {
+            init(from decoder: any Decoder) throws {
+                let number = try Int(from: decoder)
+                precondition(number > 100, "this trap is part of a test")
+            }
+        }
+        struct Outer: Codable {
+            var name: String
+            var checked: Checked?
+            var size: Int
+        }
+        #expect(JSONSchema.inferred(from: Checked.self) == .any())
+        let members: [String: JSONSchema] = ["name": .string(), "checked": .any(), "size": .integer()]
+        #expect(JSONSchema.inferred(from: Outer.self) == .object(members, required: ["name", "size"]))
+    }
+
+    @Test("A type whose keys are an enum without cases")
+    func noKeys() {
+        struct Empty: Codable {
+            enum CodingKeys: CodingKey {}
+
+            init(from decoder: any Decoder) throws { _ = try decoder.container(keyedBy: CodingKeys.self).allKeys }
+        }
+        #expect(member(Empty.self) != nil)
+    }
+
+    @Test("An enum with its own init(from:) can have further spellings")
+    func formerCase() {
+        enum Shade: String, Codable {
+            case gray
+
+            init(from decoder: any Decoder) throws {
+                guard ["gray", "grey"].contains(try String(from: decoder)) else { throw InvalidParameters("no shade") }
+                self = .gray
+            }
+        }
+        #expect(member(Shade.self) == .string())
+    }
+
     @Test("A type that refuses all made-up data ends the inference there")
     func refusing() {
         struct Strict: Codable {

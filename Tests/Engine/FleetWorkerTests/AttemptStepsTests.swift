@@ -93,7 +93,7 @@ struct AttemptStepsTests {
                 "child": (.call, .failed(error: #"{"state": "cancelled", "code": "c", "message": "m"}"#)),
             ], answers: ["record stale": .stale, "record large": .invalid("too large")])
         let cases: [(String, @Sendable (JobContext) async throws -> Int)] = [
-            ("permanent step.undecodable", { try await $0.step("text") { 1 } }),
+            ("unsafe step.undecodable", { try await $0.step("text") { 1 } }),
             ("permanent step.invalid", { try await $0.step("late") { 1 } }),
             ("permanent step.invalid", { try await $0.step("stopped") { 1 } }),
             ("permanent step.invalid", { try await $0.step("a/b") { 1 } }),

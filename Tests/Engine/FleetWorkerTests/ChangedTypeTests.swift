@@ -67,6 +67,48 @@ struct ChangedTypeTests {
         }
     }
 
+    @Test("A worker with a new required member starts if the type has no job and no other worker")
+    func idleType() async throws {
+        try await TestFleet.use(workers: 0) { fleet in
+            let old = try await fleet.addWorker([First.definition])
+            await #expect(throws: UnfitType.self) { try await start(Careless.definition, in: fleet) }
+            try await old.stop()
+            try await fleet.addWorker([Careless.definition])
+        }
+    }
+
+    @Test("A job whose recorded result does not fit the new code waits, and goes on after a rollback")
+    func recordedResult() async throws {
+        @Sendable func definition<Value: Codable & Sendable>(_ value: Value) -> JobDefinition {
+            JobDefinition(First.self) { (_: First, context: JobContext) async throws -> Void in
+                _ = try await context.step("load") { value }
+                try await context.signal(JobSignal<Void>("go"))
+            }
+        }
+        try await TestFleet.use(workers: 0) { fleet in
+            func reach(_ state: String) async throws {
+                try await eventually("the state \(state)") { () async throws -> Bool in
+                    try await fleet.store.job("k", subsystem: "test", for: .trusted).first?.state == state
+                }
+            }
+            let old = try await fleet.addWorker([definition(First(count: 1))])
+            try await send(count: 1, key: "k", to: fleet)
+            try await reach("scheduled")
+            try await old.stop()
+
+            let new = try await fleet.addWorker([definition(Careless(count: 1))])
+            try await fleet.store.pool.script("select gaia.signal('test/k', 'go', 'null')")
+            try await reach("indeterminate")
+            let stopped = try await fleet.store.stoppedJob(JobIdentity(subsystem: "test", key: "k"))
+            #expect(stopped?.code == "step.undecodable" && stopped?.step == "load" && stopped?.objection == nil)
+            try await new.stop()
+
+            try await fleet.addWorker([definition(First(count: 1))])
+            try await fleet.store.pool.script("select gaia.retry('test', 'k')")
+            try await reach("succeeded")
+        }
+    }
+
     @Test("A release that has run before can start again, and so can any after the type was removed")
     func rollback() async throws {
         try await TestFleet.use(workers: 0) { fleet in

@@ -30,7 +30,7 @@ import Foundation
 /// | `Set` | array in a fixed order, so that equal values are the same job | `.array(of:)` |
 ///
 /// Jobs that were sent before a deploy lack the members that it adds. So make a new member optional, or give it a value in
-/// ``DecodableWithDefaults/defaults``. Otherwise the worker refuses to start.
+/// ``DecodableWithDefaults/defaults``. Otherwise the worker refuses to start while such jobs can exist.
 ///
 /// Do not use `Duration`: its encoding means nothing to other languages. Use a number of milliseconds, such as `timeout_ms`.
 public protocol JobParameters: Codable, Sendable, DecodableWithDefaults {

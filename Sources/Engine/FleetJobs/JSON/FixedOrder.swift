@@ -1,3 +1,5 @@
+import Synchronization
+
 #if canImport(FoundationEssentials)
 import FoundationEssentials
 #else
@@ -35,7 +37,17 @@ final class OrderingPass {
 
     private init(snakeCase: Bool) { self.snakeCase = snakeCase }
 
+    /// The types of the documents that have had a list.
+    private static let typesWithLists = Mutex<Set<ObjectIdentifier>>([])
+
     static func text<Value: Encodable>(of value: Value, snakeCase: Bool) throws -> String {
+        // A pass takes a third more time. A text without a list has no set, so most types never need one.
+        let type = ObjectIdentifier(Value.self)
+        if !typesWithLists.withLock({ $0.contains(type) }) {
+            let text = try PayloadCoding.text(of: value, snakeCase: snakeCase)
+            guard text.utf8.contains(UInt8(ascii: "[")) else { return text }
+            typesWithLists.withLock { _ = $0.insert(type) }
+        }
         let pass = OrderingPass(snakeCase: snakeCase)
         let text = try pass.text(of: value)
         if pass.listWriters.isEmpty { return text }
@@ -184,7 +196,8 @@ private struct OrderingMembers<Key: CodingKey>: KeyedEncodingContainerProtocol {
     mutating func encode(_ value: Int64, forKey key: Key) throws { try base.encode(value, forKey: key) }
     mutating func encode(_ value: Double, forKey key: Key) throws { try base.encode(value, forKey: key) }
 
-    mutating func encode(_ value: some Encodable, forKey key: Key) throws {
+    mutating func encode<Value: Encodable>(_ value: Value, forKey key: Key) throws {
+        if Value.self is any PlainValue.Type { return try base.encode(value, forKey: key) }
         try base.encode(FixedOrder(value: value, pass: pass), forKey: key)
     }
 

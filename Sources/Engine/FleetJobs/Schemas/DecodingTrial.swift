@@ -23,6 +23,8 @@ final class DecodingTrial {
 
     private(set) var reads: [Read] = []
     private(set) var value: Any?
+    /// Whether the error is that of the `init(from:)` that each `RawRepresentable` gets.
+    private(set) var isRefusedByStandardLibrary = false
     private(set) var isKeyed = false
     /// How many variants it takes to give each member each of its values.
     private(set) var choices = 0
@@ -40,8 +42,13 @@ final class DecodingTrial {
     }
 
     func decode(_ type: any Decodable.Type) {
-        // `try?`: a type can refuse made-up data. What it has read until then still counts.
-        value = try? type.init(from: Source(trial: self, isNested: false))
+        do { value = try type.init(from: Source(trial: self, isNested: false)) } catch {
+            // A type can refuse made-up data. What it has read until then still counts.
+            if case DecodingError.dataCorrupted(let context) = error {
+                isRefusedByStandardLibrary = context.debugDescription.hasPrefix(
+                    "Cannot initialize \(type) from invalid")
+            }
+        }
         if hasFailed, value != nil { hasGoneOn = true }
     }
 
@@ -51,7 +58,8 @@ final class DecodingTrial {
     /// The members that each payload must have, as far as this trial shows.
     ///
     /// An `init(from:)` can read a member only for some values of another, which no trial may have. Such a member usually goes into
-    /// an optional or an enum. So a member counts only if the value has a stored property of exactly its type.
+    /// an optional or an enum. So a member counts only if the value has a stored property of exactly its type. Without a value, only
+    /// the first member counts, because it depends on no other.
     var neededMembers: Set<String> {
         if hasListedKeys { return [] }
         var mirror = Mirror(reflecting: value ?? ())
@@ -73,7 +81,9 @@ final class DecodingTrial {
                     && (candidate.name == name || !reads.contains { $0.part == .member(candidate.name) })
             }
             if let property { properties.remove(at: property) }
-            if property != nil || value == nil { needed.insert(name) }
+            if property != nil || value == nil && read.part == reads.first(where: { $0.part != .whole })?.part {
+                needed.insert(name)
+            }
         }
         return needed
     }
@@ -218,11 +228,13 @@ final class DecodingTrial {
 ///
 /// Swift's ABI stores such an enum in one byte. It numbers the cases from 0, and an optional uses the next number for nil.
 enum PlainEnum {
-    /// Empty for all other types, and for an enum with more than 255 cases.
+    /// Empty for all other types, for an enum with more than 255 cases, and for one with a single case and no raw value.
     static func cases<Value>(of type: Value.Type) -> [Value] {
         guard _isPOD(type), MemoryLayout<Value>.size <= 1, MemoryLayout<Value?>.size == 1,
             !(type is any CustomReflectable.Type)
         else { return [] }
+        // An enum without cases has no size either, and a value of it would crash. One with raw values always has a case.
+        guard MemoryLayout<Value>.size == 1 || type is any RawRepresentable.Type else { return [] }
         func value(_ number: UInt8) -> Value { withUnsafeBytes(of: number) { $0.load(as: type) } }
         // Cases with associated values come first, so the first case shows whether there are any.
         let first = Mirror(reflecting: value(0))

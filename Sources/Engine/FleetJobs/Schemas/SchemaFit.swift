@@ -12,7 +12,8 @@ package struct UnfitType: Error, Sendable, CustomStringConvertible {
             Make a new member optional, or add to its type: static let defaults: JSONLiteral = ["NAME": VALUE]. \
             A nested type also needs the protocol DecodableWithDefaults. Swift's decoding ignores '= VALUE'. \
             For other changes, add a new version of the type and keep the old handler. \
-            If no such job is left, and no program sends one any more, run: \(shell: "gaia types remove \(type)")
+            The worker starts anyway if the type has no open job, schedule or live worker, and its queue is empty. \
+            Otherwise, if no program sends the old payload any more, run: \(shell: "gaia types remove \(type)")
             """
     }
 }

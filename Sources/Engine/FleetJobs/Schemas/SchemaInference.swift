@@ -1,3 +1,5 @@
+import Synchronization
+
 #if canImport(FoundationEssentials)
 import FoundationEssentials
 #else
@@ -15,13 +17,12 @@ extension JSONSchema {
     /// It decodes some values from made-up data, and notes what the type asks for. Where that does not tell what the type accepts, the
     /// schema allows any value: in a type that contains itself, in an enum with associated values, or in a member with several forms.
     ///
-    /// Write the schema yourself if you want limits and descriptions in it. Also do so if your own `init(from:)` accepts other
-    /// spellings of an enum's cases, or if it stops the process on bad data instead of throwing an error.
+    /// An `init(from:)` may trap on such data, for example with `!`. The process goes on, and that type allows any value.
+    ///
+    /// Write the schema yourself if you want limits and descriptions in it. Also do so if your own `init(from:)` leaves a member out
+    /// only for one special value of another, because the made-up data will not have that value.
     public static func inferred(from type: any Decodable.Type) -> JSONSchema {
-        let inference = SchemaInference()
-        var schema = inference.finding(of: type).schema
-        schema.flaws = inference.flaws
-        return schema
+        SchemaInference.schema(of: type)
     }
 }
 
@@ -47,8 +48,29 @@ final class SchemaInference {
     ]
 
     private var findings: [ObjectIdentifier: Finding] = [:]
-    private var depth = 0
-    private(set) var flaws: [String] = []
+    /// The types that are being examined, the outermost first.
+    private var path: [any Decodable.Type] = []
+    private var flaws: [String] = []
+
+    /// The types that have trapped. Each trap prints an error and loses some memory, so no type is tried again.
+    private static let trapping = Mutex<Set<ObjectIdentifier>>([])
+
+    fileprivate static func schema(of type: any Decodable.Type) -> JSONSchema {
+        while true {
+            let inference = SchemaInference()
+            var schema = JSONSchema.any()
+            if TrapGuard.run({ schema = inference.finding(of: type).schema }) {
+                schema.flaws = inference.flaws
+                return schema
+            }
+            guard let culprit = inference.path.last else { return .any() }
+            guard trapping.withLock({ $0.insert(ObjectIdentifier(culprit)).inserted }) else { continue }
+            TrapGuard.explain(
+                "\(culprit).init(from:) has trapped on made-up data while the schema of \(type) was inferred. The program goes on, "
+                    + "and the schema allows any value there. Throw an error instead of using '!', 'try!' or a precondition, "
+                    + "because a bad payload would stop the worker.")
+        }
+    }
 
     func finding(of type: any Decodable.Type) -> Finding {
         let id = ObjectIdentifier(type)
@@ -56,11 +78,12 @@ final class SchemaInference {
         // A collection is not remembered. It can be empty, so it has a value even while its element is still being examined.
         if let holder = type as? any Holder.Type { return holder.finding(using: self) }
         let unknown = Finding(schema: .any(), values: [])
-        guard depth < Self.depthMax, findings.count < Self.typesMax else { return unknown }
+        guard path.count < Self.depthMax, findings.count < Self.typesMax, !Self.trapping.withLock({ $0.contains(id) })
+        else { return unknown }
         // A type that contains itself finds this.
         findings[id] = unknown
-        depth += 1
-        defer { depth -= 1 }
+        path.append(type)
+        defer { path.removeLast() }
         let found = Self.finding(ofBasic: type) ?? examine(type)
         findings[id] = found
         return found
@@ -113,7 +136,8 @@ final class SchemaInference {
         }
         if schema == .string(), !names.isEmpty {
             let others = Set(["no such case"] + names.flatMap { [$0.uppercased(), $0.lowercased()] }).subtracting(names)
-            let isClosed = others.allSatisfy { trial(type, text: $0).value == nil }
+            // An `init(from:)` of the user can accept further spellings, such as the former name of a case.
+            let isClosed = others.allSatisfy { trial(type, text: $0).isRefusedByStandardLibrary }
             if isClosed, names.allSatisfy({ trial(type, text: $0).value != nil }) { schema = .string(values: names) }
         } else if trials[0].isKeyed, values.first.map({ Mirror(reflecting: $0).displayStyle }) != .enum {
             // Not for an enum, because each of its cases has other members.

@@ -43,7 +43,8 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
     case failed(step: String, code: String, message: String)
     /// The attempt has used this name already.
     case repeated(step: String)
-    /// The recorded result does not fit the type that the handler asks for.
+    /// The recorded result does not fit the type that the handler asks for. If the handler does not catch this error, the job becomes
+    /// `indeterminate`, and waits for a retry.
     case undecodable(step: String, reason: String)
     /// The body has returned, the child has succeeded or the signal has come, but the value could not be stored. For example, it is too
     /// large. The step does not run again, and later attempts get the same error.

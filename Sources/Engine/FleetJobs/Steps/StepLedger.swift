@@ -286,6 +286,11 @@ extension Outcome {
             if case .failed(let failure) = outcome, failure.code == "cancelled", !isUnsafe { outcome = cancelled }
         }
         if outcome.isSuccess { return outcome }
+        // Usually a deploy has changed the type. The job waits for a rollback or a fix, and must not fail or undo its steps meanwhile.
+        if undoReason == nil, case .failed(let failure) = outcome, failure.code == "step.undecodable" {
+            outcome = .failed(
+                JobFailure(.unsafe, code: failure.code, message: failure.message).from(step: failure.step))
+        }
         return unfinished.map { .failed($0.failure) } ?? outcome
     }
 }

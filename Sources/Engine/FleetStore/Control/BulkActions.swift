@@ -50,7 +50,7 @@ package struct UnreadQueue: Sendable {
 extension FleetStore {
     private static let countedMax = 1_000
     /// A retry without a state counts the discarded jobs, and then those that a deploy has stopped. The cursors of that part begin so.
-    private static let stoppedPart = "stopped:"
+    private static let stoppedPart = "stopped:", undecodablePart = "undecodable:"
 
     /// Adds an action, and counts its jobs for about `time`. The leader counts the rest. No job is changed.
     /// Unless its jobs are selected, a cancel first waits until the leader has read the broker's queues. So does a run of delayed jobs.
@@ -140,7 +140,10 @@ extension FleetStore {
             if cursor.hasPrefix(Self.stoppedPart) {
                 (part, cursor) = (Self.stoppedPart, String(cursor.dropFirst(Self.stoppedPart.count)))
                 filter.state = JobState.indeterminate.rawValue
-                if filter.error.isEmpty { filter.error = "step.skipped" }
+                if filter.error.isEmpty { (filter.error, nextPart) = ("step.skipped", Self.undecodablePart) }
+            } else if cursor.hasPrefix(Self.undecodablePart) {
+                (part, cursor) = (Self.undecodablePart, String(cursor.dropFirst(Self.undecodablePart.count)))
+                (filter.state, filter.error) = (JobState.indeterminate.rawValue, "step.undecodable")
             } else if action.verb == .retry || action.verb == .drop {
                 filter.state = JobState.discarded.rawValue
                 if action.verb == .retry { nextPart = Self.stoppedPart }

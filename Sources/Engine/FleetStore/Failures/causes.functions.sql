@@ -106,7 +106,8 @@ begin
         insert into gaia.indeterminate_job (subsystem, key, cause)
         values (
             job.subsystem, job.key,
-            case when job.ends_as is not null then 'undo' when the_code = 'step.skipped' then 'deploy' else 'interrupted' end)
+            case when job.ends_as is not null then 'undo' when the_code in ('step.skipped', 'step.undecodable') then 'deploy'
+                else 'interrupted' end)
         on conflict do nothing;
     elsif job.state = 'discarded' and not job.is_dropped then
         -- A job that has never run has called no host.

@@ -8,7 +8,7 @@ language sql immutable as $$
         errors -> -1 ->> 'worker', errors -> -1 ->> 'at', errors -> -1 ->> 'step')::gaia.job_error
 $$;
 
--- Returns why a job was discarded or cancelled. It is 'other' if no rule depends on the reason, or if the job is in another state.
+-- Returns why a job has ended without success. It is 'other' if no rule depends on the reason, or if the job is in another state.
 -- A handler can fail with any code. So a reason that only the ledger can find does not count if a worker has reported it.
 create or replace function gaia.why_ended(state text, errors jsonb) returns gaia.end_reason
 language sql immutable as $$
@@ -25,15 +25,18 @@ language sql immutable as $$
             when 'withdrawn' then case when (gaia.last_error(errors)).worker <> '' then 'other' else 'withdrawn'::gaia.end_reason end
             when 'erased' then 'erased'
             else 'other' end
+        when 'indeterminate' then case (gaia.last_error(errors)).code
+            when 'step.undecodable' then 'undecodable-step'::gaia.end_reason
+            else 'other' end
         else 'other' end
 $$;
 
--- Whether a job has stopped because its replay has skipped a recorded step, as after a deploy. It has done nothing unsafe, so any retry or
--- cancellation can take it, although it is indeterminate.
+-- Whether a job has stopped because its replay has skipped a recorded step or cannot decode its result, as after a deploy. It has done
+-- nothing unsafe, so any retry or cancellation can take it, although it is indeterminate.
 create or replace function gaia.has_skipped_step(job gaia.job) returns boolean
 language sql immutable as $$
     select job.state = 'indeterminate' and job.ends_as is null and job.steps > 0 and job.steps_started = 0
-        and (gaia.last_error(job.errors)).code is not distinct from 'step.skipped'
+        and ((gaia.last_error(job.errors)).code in ('step.skipped', 'step.undecodable')) is true
 $$;
 
 -- Appends an error to a job's list of errors. A job can fail without end, for example if it is throttled every minute, and each update

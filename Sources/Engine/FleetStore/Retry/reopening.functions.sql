@@ -20,7 +20,7 @@ language sql stable as $$
             -- The job goes on winding down, so only its undos run.
             when job.ends_as is not null then starts_with(step.name, 'undo:') and step.state in ('failed', 'retrying', 'withdrawn')
             -- Its open waits must stay guarded, so that the job stops again if its code has not changed.
-            when gaia.has_skipped_step(job) then false
+            when gaia.has_skipped_step(job) and (gaia.last_error(job.errors)).code = 'step.skipped' then false
             when starts_with(step.name, 'undo:') then step.state <> 'started'
             when step.kind = 'all' or step.state in ('failed', 'timed-out') then not gaia.is_followed(step)
             when step.state = 'withdrawn' then step.member_of is null

@@ -427,7 +427,7 @@ class _Job:
             if not all([self.decide(row) for row in started]):
                 self.end("indeterminate", "step.indeterminate", f"'{self.table.having('started')[0].name}' has no result")
             self.is_due = self.ends_as is None or is_replay
-        elif kind == "unsafe":
+        elif kind == "unsafe" or (code == "step.undecodable" and not self.ends_as):
             self.end("indeterminate", code, message)
         elif self.ends_as and not is_replay:
             return  # It was cancelled while it ran.
