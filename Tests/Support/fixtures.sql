@@ -134,6 +134,14 @@ $$;
 create or replace function fixture.pretend_restore() returns void
 language sql as $$ update gaia.timeline set database_oid = 1 $$;
 
+-- As after a promotion, which empties unlogged tables. If `is_restart`, as after the restart of a server that hides its timeline.
+create or replace function fixture.pretend_failover(was_synchronous boolean, is_restart boolean default false) returns void
+language sql as $$
+    update gaia.timeline set wal_timeline = 'old', is_synchronous = was_synchronous;
+    update gaia.leader set renewed_at = now();
+    delete from gaia.intact where not is_restart;
+$$;
+
 create or replace function fixture.lose_jobs(keys text[] default null) returns void
 language sql as $$ delete from gaia.job where fixture.selects(keys, key) $$;
 

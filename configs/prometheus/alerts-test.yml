@@ -208,6 +208,23 @@ tests:
               summary: "The broker refuses results, probably because a subscriber's queue is full"
               description: "gaia status names the queue, and gaia results list counts the results."
               runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaresultsrefused"
+  # GaiaOutputsMissing
+  - <<: *usual
+    input_series:
+      - series: 'gaia_fleet_missing_outputs'
+        values: '0x4 1x40'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: GaiaOutputsMissing
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: GaiaOutputsMissing
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "Jobs have succeeded, but their outputs could not be stored"
+              description: "gaia status names their types and a job, and gaia job show says why."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaoutputsmissing"
   # GaiaQueuePolicyUnsafe
   - <<: *usual
     input_series:

@@ -145,6 +145,14 @@ groups:
           summary: "The broker refuses results, probably because a subscriber's queue is full"
           description: "gaia status names the queue, and gaia results list counts the results."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiaresultsrefused'
+      - alert: GaiaOutputsMissing
+        expr: 'max(last_over_time(gaia_fleet_missing_outputs[2m])) > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs have succeeded, but their outputs could not be stored"
+          description: "gaia status names their types and a job, and gaia job show says why."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiaoutputsmissing'
       - alert: GaiaQueuePolicyUnsafe
         expr: 'max(last_over_time(gaia_fleet_unsafe_queues[2m])) > 0'
         for: 30s

@@ -287,7 +287,7 @@ public struct JobRunner: Sendable {
             let end: Outcome
             do {
                 let output = try await JobContext.$current.withValue(context) { try await job(context) }
-                end = Outcome(output: output, bytesMax: DefaultLimits.outputBytes)
+                end = Outcome(output: output, bytesMax: DefaultLimits.outputBytes, isNeeded: job.needsOutput)
             } catch {
                 end = Outcome(error: error, of: job)
             }

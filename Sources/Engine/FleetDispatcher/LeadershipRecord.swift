@@ -234,6 +234,10 @@ package final class LeadershipRecord: Sendable {
                 "unpublished_results", "Results and replies that the broker has refused, up to 10,000.",
                 Double(state.unpublishedResults)
             ),
+            (
+                "missing_outputs", "Jobs that have succeeded without an output in the last hour, up to 10,000.",
+                Double(state.missingOutputs)
+            ),
             ("workers", "Workers that are running, including those that pull over HTTP.", Double(state.workers)),
             ("lease_age_seconds", "The longest time since a worker has renewed its lease.", state.leaseAgeSeconds),
             ("locks", "Locks that are held.", Double(state.locks)),

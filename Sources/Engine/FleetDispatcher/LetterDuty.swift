@@ -7,20 +7,16 @@ import FleetStore
 /// Their jobs then count in their runs, a filter finds them, and the jobs that wait for them say why.
 ///
 /// Nobody announces such a message, and a queue cannot be searched. So we compare the length of `gaia.dead` with the number of
-/// dead letters in the ledger. We read the queue when that difference has changed. All messages return to it.
+/// dead letters in the ledger. We read the queue when that difference has grown. All messages return to it, in their order.
 actor LetterDuty {
     private let store: FleetStore
     private let amqp: AMQPConfiguration
-    /// The difference before the last reading, without the letters that it has added. Some messages never get a row.
-    private var surplus = 0
-    private var readAt = ContinuousClock.now
+    private var watch = LetterWatch(at: .now)
 
-    private static let interval: Duration = .seconds(30)
-    /// Two changes can leave the difference as it was, so we also read the queue after this time.
-    private static let intervalMax: Duration = .seconds(600)
-    /// Operators cannot read the queue while we do, so we stop after this many messages, or when ``readingMax`` is over.
+    /// Others cannot read the queue while we do, so we stop after this many messages, or when ``readingMax`` is over. That is shorter than
+    /// the time for which a viewer waits for a turn.
     private static let messagesMax = 10_000
-    private static let readingMax: Duration = .seconds(10)
+    private static let readingMax: Duration = .seconds(3)
     private static let batchMax = 500
 
     init(_ context: DutyContext) {
@@ -33,17 +29,14 @@ actor LetterDuty {
         let (store, amqp) = (store, amqp)
         let length = try await Self.length(amqp)
         let known = try await store.deadLetterCount()
-        if length == 0 || length - known == surplus && ContinuousClock.now - readAt < Self.intervalMax {
-            surplus = length - known
-            return Self.interval
-        }
+        guard watch.beginsReading(length: length, known: known, at: .now) else { return LetterWatch.interval }
         do {
             let added = try await Self.noteLetters(store, amqp)
-            (surplus, readAt) = (length - known - added, .now)
+            watch.hasRead(length: length, known: known + added)
         } catch is DeadLetterTurn.Busy {
             // An operator reads the messages. The next round tries again.
         }
-        return Self.interval
+        return LetterWatch.interval
     }
 
     private static func length(_ amqp: AMQPConfiguration) async throws -> Int {
@@ -84,5 +77,39 @@ actor LetterDuty {
             }
         }
         return letters
+    }
+}
+
+/// Decides when to read `gaia.dead`. A reading hides messages from others for a moment, so a queue that does not change is left alone.
+package struct LetterWatch: Sendable {
+    /// The least time between two readings, also if one has failed.
+    package static let interval: Duration = .seconds(30)
+    /// Two changes can leave the difference as it was, so we read a queue that has changed in any way after this time.
+    private static let intervalMax: Duration = .seconds(600)
+
+    /// The length of the queue and the letters in the ledger, as we have last seen them.
+    private var counts = (length: 0, known: 0)
+    /// The part of their difference that needs no reading. Some messages never get a row.
+    private var surplus = 0
+    private var hasChanged = false
+    private var readAt: ContinuousClock.Instant
+
+    package init(at now: ContinuousClock.Instant) { readAt = now - Self.interval }
+
+    package mutating func beginsReading(length: Int, known: Int, at now: ContinuousClock.Instant) -> Bool {
+        if (length, known) != counts { hasChanged = true }
+        counts = (length, known)
+        surplus = min(surplus, length - known)
+        let isDue = length - known > surplus || hasChanged && now - readAt >= Self.intervalMax
+        guard isDue, length > 0, now - readAt >= Self.interval else { return false }
+        readAt = now
+        return true
+    }
+
+    /// - Parameter known: includes the letters that the reading has added.
+    package mutating func hasRead(length: Int, known: Int) {
+        counts = (length, known)
+        surplus = length - known
+        hasChanged = false
     }
 }

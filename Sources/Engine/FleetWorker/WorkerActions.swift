@@ -152,7 +152,7 @@ extension Worker {
         do {
             let output = try await AttemptTrace.within(trace, context) { try await arrival.run(context) }
             if enqueued.server != nil { await confirm(enqueued, of: run) }
-            return Outcome(output: output, bytesMax: configuration.outputBytesMax)
+            return Outcome(output: output, bytesMax: configuration.outputBytesMax, isNeeded: arrival.run.needsOutput)
         } catch {
             let outcome = Outcome(error: error, of: arrival.run)
             if outcome.isSuccess, enqueued.server != nil { await confirm(enqueued, of: run) }

@@ -122,7 +122,7 @@ struct MemoryChange: Codable, Sendable {
 }
 
 /// `memory.search.v1`, and the body of `POST /memories/search`. Lists and contexts use its filters. ``schema`` describes the properties.
-struct SearchParameters: JobParameters {
+struct SearchParameters: JobParameters, ReadingParameters {
     typealias Output = SearchOutput
     enum Mode: String, Codable, Sendable, CaseIterable {
         case text, vector, fused

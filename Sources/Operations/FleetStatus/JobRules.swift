@@ -82,6 +82,20 @@ extension Rules {
         }
     }
 
+    /// These jobs have succeeded, so no list of failures has them. But whoever reads their outputs gets an error.
+    func missingOutputs() {
+        for missing in ledger?.overview.missingOutputs ?? [] {
+            let (type, job) = (missing.type, missing.latest)
+            add(
+                .warning,
+                "\(Format.jobs(missing.jobs)) of \(type) succeeded in the last hour with an output that could not be stored.",
+                command: "to see why: \(shell: "gaia job show \(job)")", link: .job("\(job)"), size: missing.jobs,
+                summary: .init(
+                    "Jobs of # types succeeded in the last hour with outputs that could not be stored",
+                    "\(type) (\(Format.count(missing.jobs)))"))
+        }
+    }
+
     /// Hosts with many discarded jobs, the worst first. Workers report open circuits as ``notices()``.
     private func failingHosts(of type: String) -> [String] {
         var seen: Set<String> = []

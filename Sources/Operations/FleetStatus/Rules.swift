@@ -47,6 +47,7 @@ package final class Rules {
         wiring()
         unpublished()
         failures()
+        missingOutputs()
         deadLetters()
         jobs()
         schedules()

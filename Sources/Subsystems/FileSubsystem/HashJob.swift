@@ -5,7 +5,7 @@ import Roots
 import SubsystemKit
 
 /// The parameters of `file.hash.v1`.
-package struct HashParameters: FileJob {
+package struct HashParameters: FileJob, ReadingParameters {
     package typealias Output = HashOutput
     package static let type: JobType = "file.hash.v1"
     package static let outputSchema = JSONSchema.inferred(from: Output.self)

@@ -4,7 +4,7 @@ import Roots
 import SubsystemKit
 
 /// The parameters of `file.list.v1`.
-package struct ListParameters: FileJob {
+package struct ListParameters: FileJob, ReadingParameters {
     package typealias Output = ListOutput
     package static let type: JobType = "file.list.v1"
     package static let outputSchema = JSONSchema.inferred(from: Output.self)

@@ -2,7 +2,7 @@ import FleetModel
 import SubsystemKit
 
 /// The parameters of `file.parse-csv.v1`.
-package struct ParseCSVParameters: PagedJob {
+package struct ParseCSVParameters: PagedJob, ReadingParameters {
     package typealias Output = ParseCSVOutput
     package static let type: JobType = "file.parse-csv.v1"
     package static let outputSchema = ParseCSVOutput.schema

@@ -3,7 +3,7 @@ import RootedFiles
 import SubsystemKit
 
 /// The parameters of `file.parse-json.v1`.
-package struct ParseJSONParameters: PagedJob {
+package struct ParseJSONParameters: PagedJob, ReadingParameters {
     package typealias Output = ParseJSONOutput
     package static let type: JobType = "file.parse-json.v1"
     package static let outputSchema = ParseJSONOutput.schema

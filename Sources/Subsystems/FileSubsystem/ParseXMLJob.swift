@@ -3,7 +3,7 @@ import RootedFiles
 import SubsystemKit
 
 /// The parameters of `file.parse-xml.v1`.
-package struct ParseXMLParameters: FileJob {
+package struct ParseXMLParameters: FileJob, ReadingParameters {
     package typealias Output = ParseXMLOutput
     package static let type: JobType = "file.parse-xml.v1"
     package static let outputSchema = JSONSchema.inferred(from: Output.self)

@@ -6,7 +6,7 @@ import SubsystemKit
 import TextEncodings
 
 /// The parameters of `file.read.v1`.
-package struct ReadParameters: FileJob {
+package struct ReadParameters: FileJob, ReadingParameters {
     package typealias Output = ReadOutput
     package static let type: JobType = "file.read.v1"
     package static let outputSchema = JSONSchema.inferred(from: Output.self)

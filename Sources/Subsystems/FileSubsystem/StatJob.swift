@@ -4,7 +4,7 @@ import Roots
 import SubsystemKit
 
 /// The parameters of `file.stat.v1`.
-package struct StatParameters: FileJob {
+package struct StatParameters: FileJob, ReadingParameters {
     package typealias Output = StatOutput
     package static let type: JobType = "file.stat.v1"
     package static let outputSchema = JSONSchema.inferred(from: Output.self)

@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetBroker
+import FleetDispatcher
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -9,6 +10,25 @@ import Testing
 
 @Suite("Messages that the broker dead-letters by itself", .timeLimit(.minutes(30)))
 struct BrokerLetterTests {
+    @Test("The leader reads gaia.dead when it has new letters, and leaves it alone otherwise")
+    func readings() {
+        let start = ContinuousClock.now
+        var watch = LetterWatch(at: start)
+        func reads(_ length: Int, _ known: Int, after seconds: Int) -> Bool {
+            watch.beginsReading(length: length, known: known, at: start + .seconds(seconds))
+        }
+        // The first reading fails.
+        var answers = [reads(3, 0, after: 0), reads(3, 0, after: 1), reads(3, 0, after: 30)]
+        #expect(answers == [true, false, true])
+        watch.hasRead(length: 3, known: 2)
+        // Nothing changes, a worker rejects a message, an operator drops one without a row, and the broker adds one.
+        answers = [reads(3, 2, after: 60), reads(4, 3, after: 90), reads(3, 3, after: 120), reads(4, 3, after: 150)]
+        #expect(answers == [false, false, false, true])
+        watch.hasRead(length: 4, known: 4)
+        answers = [reads(4, 4, after: 86_400), reads(5, 5, after: 86_430)]
+        #expect(answers == [false, true])
+    }
+
     @Test("The leader counts such a message in its run, and leaves it in gaia.dead")
     func counted() async throws {
         try await TestFleet.use(definitions: [Work.definition(Recorder())]) { (fleet: TestFleet) async throws -> Void in

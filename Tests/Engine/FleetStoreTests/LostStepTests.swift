@@ -6,13 +6,13 @@ import Testing
 @Suite("Jobs that end where no worker can report or undo it", .timeLimit(.minutes(30)))
 struct LostStepTests {
     /// Leaves the job `k` running without steps, as if a restore had lost their rows.
-    private static func restore(_ f: Family, hasUndos: Bool) async throws {
+    private static func restore(_ f: Family, hasUndos: Bool, event: String = "pretend_restore()") async throws {
         try await f.ledger.store.checkTimeline()
         try await f.begin("earlier")
         if hasUndos { try await f.charge("earlier", "charge") }
         try await f.end("earlier", "succeeded")
         try await f.begin("k")
-        try await f.script("select fixture.pretend_restore()")
+        try await f.script("select fixture.\(event)")
         try await f.ledger.store.checkTimeline()
     }
 
@@ -33,6 +33,32 @@ struct LostStepTests {
             try await f.state("k", "indeterminate to cancelled undo.lost")
             try await f.answer("select cause from gaia.indeterminate_job", "undo")
             try await f.answer("gaia.retry('test', 'k')", "retried")
+            try await f.state("k", "cancelled cancelled")
+        }
+    }
+
+    @Test(
+        "A restart, or a switch to a synchronous standby, does not stop a job that is cancelled",
+        arguments: ["false, true", "true", "false"], ["running", "retrying"])
+    func orderly(change: String, moment: String) async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await Self.restore(f, hasUndos: true, event: "pretend_failover(\(change))")
+            if moment == "retrying" { try await f.throwError("k", "retrying", "timeout") }
+            try await f.sql("select gaia.cancel('test', 'k')")
+            if moment == "running" { try await f.end("k", "cancelled") }
+            try await f.state("k", change == "false" ? "indeterminate to cancelled undo.lost" : "cancelled cancelled")
+        }
+    }
+
+    @Test("The doubt ends when a later attempt has come to a wait")
+    func replayed() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await Self.restore(f, hasUndos: true)
+            try await f.throwError("k", "retrying", "timeout")
+            try await f.start("k")
+            try await f.write("k", "sleep", "nap", "waiting")
+            try await f.end("k", "waiting")
+            try await f.sql("select gaia.cancel('test', 'k')")
             try await f.state("k", "cancelled cancelled")
         }
     }

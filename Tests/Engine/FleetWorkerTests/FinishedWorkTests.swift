@@ -51,6 +51,27 @@ struct FinishedWorkTests {
                 #expect(try await fleet.job(key)?.outputError?.contains(words) == true)
             }
             #expect(runs.value == 2)
+            let missing = try await fleet.store.overview().missingOutputs
+            #expect(missing.map { "\($0.type) \($0.jobs) \($0.latest)" } == ["test.measure.v1 2 test/refused"])
+            #expect(try await fleet.store.fleetState().missingOutputs == 2)
+        }
+    }
+
+    private struct Fetch: JobParameters, ReadingParameters {
+        typealias Output = String
+        static let type: JobType = "test.fetch.v1"
+        var hasEffect = false
+
+        var isRepeatable: Bool { !hasEffect }
+    }
+
+    @Test("A built-in job that exists for its output fails without it, unless it has had an effect")
+    func reading() async throws {
+        let definition = JobDefinition(Fetch.self) { (_, _) -> String in String(repeating: "x", count: 2 << 20) }
+        try await TestFleet.use(definitions: [definition]) { fleet in
+            try await fleet.enqueue([Job(Fetch(), key: "get"), Job(Fetch(hasEffect: true), key: "post")])
+            #expect(try await fleet.mailbox.result(of: "get").errorCode == "output.too-large")
+            #expect(try await fleet.mailbox.result(of: "post").outcome == "succeeded")
         }
     }
 

@@ -32,6 +32,16 @@ struct AlarmTests {
         #expect(alarms(snapshot(ledger([worker()]))) == [])
     }
 
+    @Test("Jobs that have succeeded without an output raise an alarm")
+    func missingOutputs() {
+        var fleet = ledger([worker()])
+        fleet.overview.missingOutputs = [MissingOutputs(type: "api.pay.v1", subsystem: "api", key: "k", jobs: 2)]
+        expect(
+            alarms(snapshot(fleet)), .warning,
+            "2 jobs of api.pay.v1 succeeded in the last hour with an output that could not be stored.",
+            "gaia job show api/k")
+    }
+
     @Test("A backlog counts as waiting jobs, and has alarms for blocked groups and for types without a worker")
     func backlog() {
         var backlog = BacklogRecord(SubsystemRecord(name: "api", mode: .fair))

@@ -268,6 +268,8 @@ public struct JobDefinition: Sendable {
         package let isRepeatable: Bool
         /// The parameters, if they are of this kind.
         package let rootParameters: (any RootParameters)?
+        /// Whether it fails if its output cannot be stored: see ``ReadingParameters``.
+        package let needsOutput: Bool
         /// How the undos of its steps are recorded.
         fileprivate let undo: StepUndo
         fileprivate let run: @Sendable (JobContext) async throws -> String
@@ -399,6 +401,7 @@ public struct JobDefinition: Sendable {
         self.schedules = schedules.map(\.draft)
         let hasRootParameters = Parameters.self is any RootParameters.Type
         self.hasRootParameters = hasRootParameters
+        let isReading = Parameters.self is any ReadingParameters.Type
         let memberCheck = MemberCheck(schema)
         self.decode = { payload throws(InvalidParameters) in
             let parameters = try PayloadCoding.decode(Parameters.self, from: payload)
@@ -411,8 +414,9 @@ public struct JobDefinition: Sendable {
             }
             try parameters.validate()
             let roots = hasRootParameters ? parameters as? any RootParameters : nil
+            let canRepeat = isRepeatable && parameters.isRepeatable
             return Prepared(
-                isRepeatable: isRepeatable && parameters.isRepeatable, rootParameters: roots,
+                isRepeatable: canRepeat, rootParameters: roots, needsOutput: isReading && canRepeat,
                 undo: undoesOnFailure ? .onFailure : .onCancel
             ) { context in
                 guard let steps = context.steps else { return try await run(parameters, context) }
@@ -439,7 +443,10 @@ public struct JobDefinition: Sendable {
         for index in schedules.indices { definition.schedules[index].middleware.insert(contentsOf: middleware, at: 0) }
         definition.decode = { [decode] payload throws(InvalidParameters) in
             let job = try decode(payload)
-            return Prepared(isRepeatable: job.isRepeatable, rootParameters: job.rootParameters, undo: job.undo) {
+            return Prepared(
+                isRepeatable: job.isRepeatable, rootParameters: job.rootParameters, needsOutput: job.needsOutput,
+                undo: job.undo
+            ) {
                 context in
                 var context = context
                 context.middleware += middleware

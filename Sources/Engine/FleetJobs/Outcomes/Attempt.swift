@@ -32,9 +32,12 @@ package enum Interruption: Sendable, Equatable {
 
 extension Outcome {
     /// The handler has returned.
-    package init(output: String, bytesMax: Int) {
+    ///
+    /// - Parameter isNeeded: whether the job fails without its output.
+    package init(output: String, bytesMax: Int, isNeeded: Bool = false) {
         if let flaw = UnstorableOutput(sizeOf: output, bytesMax: bytesMax) {
-            self = .succeededWithoutOutput(flaw)
+            let failure = JobFailure(.permanent, code: "output.too-large", message: flaw.description)
+            self = isNeeded ? .failed(failure) : .succeededWithoutOutput(flaw)
         } else {
             self = .succeeded(output: output)
         }

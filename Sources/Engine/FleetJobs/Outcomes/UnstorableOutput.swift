@@ -58,3 +58,7 @@ extension PayloadCoding {
         }
     }
 }
+
+/// The parameters of a built-in job that exists for its output, such as one that reads a file. Without that output, a success would not be
+/// true. So the job fails instead, unless it must not be repeated: then it has had an effect, which a failure would deny.
+package protocol ReadingParameters {}

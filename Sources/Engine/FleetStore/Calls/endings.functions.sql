@@ -21,14 +21,14 @@ end $$;
 create or replace function gaia.may_have_lost_undo(job gaia.job) returns boolean
 language plpgsql stable as $$
 begin
-    if not (job.steps_doubted or job.state = 'running') or not job.repeatable
+    if not (job.undos_doubted or job.state = 'running') or not job.repeatable
         or not exists (select from gaia.type_with_undo where type = job.type) then
         return false;
-    elsif job.steps_doubted then
+    elsif job.undos_doubted then
         return true;
     end if;
     -- The flag is set only when the attempt ends: see gaia.job_changed.
-    return gaia.may_have_ended(job.token);
+    return gaia.may_have_lost_steps(job.token);
 end $$;
 
 -- Whether a job has something to undo if it winds down now: a step that has had its effect or may have it, or a failed child with one.

@@ -41,7 +41,8 @@ begin
     if old.state = 'running' and (new.token <> old.token or new.state not in ('running', 'succeeded'))
         and gaia.may_have_ended(old.token)
     then
-        update gaia.job set steps_doubted = true where subsystem = new.subsystem and key = new.key;
+        update gaia.job set steps_doubted = true, undos_doubted = undos_doubted or gaia.may_have_lost_steps(old.token)
+        where subsystem = new.subsystem and key = new.key;
     end if;
     if new.state = old.state then
         return null;
@@ -68,6 +69,10 @@ begin
     if new.state in ('discarded', 'indeterminate') or old.state = 'indeterminate' or new.ends_as is not null then
         perform gaia.note_failure(new, old.state);
     end if;
+    if gaia.output_error(new.state, new.errors) is not null then
+        insert into gaia.missing_output (subsystem, key, type) values (new.subsystem, new.key, left(new.type, 120))
+        on conflict (subsystem, key) do update set at = now();
+    end if;
     -- Count the outcome for the history. We skip successful attempts, because workers count those themselves. A job that had already ended
     -- is counted again only if it was indeterminate and an operator has decided its outcome.
     if (case old.state
@@ -83,7 +88,8 @@ end $$;
 -- We cannot use "after update of state". An erasure changes the state inside another trigger, and that form would not fire for it.
 create or replace trigger job_changed after update on gaia.job
 for each row when (new.erased or case old.state
-    when 'running' then new.token <> old.token or new.state <> 'running' and (new.state <> 'succeeded' or new.is_called or new.kept_from is null)
+    when 'running' then new.token <> old.token
+        or new.state <> 'running' and (new.state <> 'succeeded' or new.is_called or new.kept_from is null or new.output is null)
     else new.state <> old.state and coalesce(old.finished_at, new.finished_at) is not null end)
 execute function gaia.job_changed();
 
@@ -99,6 +105,7 @@ begin
     loop
         delete from gaia.step where key = any (batch.keys_with_steps) and subsystem = batch.subsystem;
         delete from gaia.job_log where key = any (batch.keys) and subsystem = batch.subsystem;
+        delete from gaia.missing_output where key = any (batch.keys) and subsystem = batch.subsystem;
     end loop;
     return null;
 end $$;

@@ -206,7 +206,7 @@ declare
             where subsystem = given.subsystem and key = given.key and state = 'discarded' and not is_dropped for no key update) locked);
     failed gaia.job;
 begin
-    for failed in select * from gaia.job where ctid = any (places) and (steps > 0 or steps_doubted) and gaia.needs_undo(job) loop
+    for failed in select * from gaia.job where ctid = any (places) and (steps > 0 or undos_doubted) and gaia.needs_undo(job) loop
         perform gaia.end_job(failed.subsystem, failed.key, 'discarded', failed.errors -> -1, drops => true);
         return query select failed.subsystem, failed.key;
     end loop;

@@ -63,6 +63,16 @@ create table gaia.indeterminate_job (
 );
 create index indeterminate_job_cause on gaia.indeterminate_job (cause, subsystem, key);
 
+-- The jobs that have succeeded without an output in the last hour, for an alarm: see gaia.output_error. Retention deletes older rows.
+create table gaia.missing_output (
+    subsystem text not null,
+    key text not null,
+    type text not null,
+    at timestamptz not null default now(),
+    primary key (subsystem, key)
+);
+create index missing_output_age on gaia.missing_output (at);
+
 -- Records jobs whose messages were moved to the dead letter queue gaia.dead. Such a job is not in gaia.job, so without this row the jobs
 -- that depend on it would wait as if it were still queued. If gaia.job does have a job with the key, we ignore the row here.
 create table gaia.dead_letter (

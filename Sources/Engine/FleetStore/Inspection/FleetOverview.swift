@@ -54,6 +54,7 @@ package struct FleetOverview: Sendable, Equatable {
     package var isDiskFull = false
     /// Results and replies that the broker has refused.
     package var unpublished: [UnpublishedGroup] = []
+    package var missingOutputs: [MissingOutputs] = []
 
     package static let empty = FleetOverview()
 }
@@ -74,6 +75,15 @@ package struct SlowEndings: Sendable, Equatable {
     }
 }
 
+/// The jobs of a type that have succeeded in the last hour, but whose outputs could not be stored.
+package struct MissingOutputs: Sendable, Equatable {
+    package let type: String
+    let subsystem, key: String
+    package var latest: JobIdentity { JobIdentity(subsystem: subsystem, key: key) }
+    /// It stops at ``FleetOverview/countMax``.
+    package let jobs: Int
+}
+
 extension FleetStore {
     /// Takes the same time however many jobs there are.
     package func overview() async throws -> FleetOverview {
@@ -88,6 +98,7 @@ extension FleetStore {
         overview.oldestJobWriter = try await pool.execute(SQL.oldestJobWriter())
         overview.vanished = try await pool.execute(SQL.vanished())
         overview.unpublished = try await unpublishedGroups()
+        overview.missingOutputs = try await pool.execute(SQL.missingOutputs(countMax: FleetOverview.countMax))
         overview.schedules = try await scheduleProblems()
         return overview
     }

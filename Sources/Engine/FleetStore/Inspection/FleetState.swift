@@ -7,6 +7,8 @@ package struct FleetState: Sendable {
     package let overdueSeconds: Double
     /// Paused jobs in the backlogs, discarded jobs that are still listed, and results that the broker has refused.
     package let heldJobs, deadJobs, unpublishedResults: Int
+    /// Jobs that have succeeded without an output in the last hour.
+    package let missingOutputs: Int
     /// Jobs that wait for other jobs, and how many of them are blocked.
     package let waitingJobs, blockedJobs: Int
     /// Live workers, including remote workers, and the longest time since one has renewed its lease.

@@ -247,6 +247,14 @@ from (
 order by first
 limit @at_most;
 
+-- name: missingOutputs :many
+-- returns: MissingOutputs
+-- The types whose jobs have succeeded without an output in the last hour, each with its latest such job. We count the latest @count_max.
+select distinct on (type) type, subsystem, key, count(*) over (partition by type) as jobs
+from (select * from gaia.missing_output where at > now() - interval '1 hour' order by at desc limit @count_max) sample
+order by type, at desc, key
+limit 100;
+
 -- name: fleetState :one
 -- returns: FleetState
 -- The state of the fleet for its metrics. Reads only indexes and short tables.
@@ -257,6 +265,8 @@ select gaia.scheduled_count() as scheduled_jobs,
     gaia.paused_count(10000) as held_jobs,
     (select count(*) from (select from gaia.discarded_job limit @count_max) sample) as dead_jobs,
     (select count(*) from (select from gaia.unpublished order by due_at limit @count_max) sample) as unpublished_results,
+    (select count(*) from (select from gaia.missing_output where at > now() - interval '1 hour' limit @count_max) sample)
+        as missing_outputs,
     (select count(*) from (select distinct subsystem, key from (
         select subsystem, key, state from gaia.dependency where state in ('waiting', 'blocked') or progress = 'busy'
         order by 1, 2 limit @count_max

@@ -153,6 +153,9 @@ create table gaia.job (
     deferred_token bigint,
     -- True if a failover or a restore may have lost the record of steps that this job has run: see gaia.job_changed.
     steps_doubted boolean not null default false,
+    -- The same, as far as undos go. It stays false if we know that nothing was lost. It is cleared when a later attempt has come to a wait,
+    -- because that attempt has recorded the lost steps again.
+    undos_doubted boolean not null default false,
     -- is_called: a step of another job has called this job. is_child: such a call also created it, so it is stopped with its callers.
     is_called boolean not null default false,
     is_child boolean not null default false,

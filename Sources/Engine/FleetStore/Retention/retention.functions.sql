@@ -24,7 +24,7 @@ language sql stable as $$
         or exists (select from gaia.unpublished where key = job.key and subsystem = job.subsystem offset 0)
         or exists (select from gaia.backlog_by_key(job.subsystem, job.key))
         -- The job has failed, and nobody has given it up yet, so its steps are not undone.
-        or job.state = 'discarded' and (job.steps > 0 or job.steps_doubted) and not job.is_dropped and gaia.needs_undo(job)
+        or job.state = 'discarded' and (job.steps > 0 or job.undos_doubted) and not job.is_dropped and gaia.needs_undo(job)
         -- A dependent job that can still run needs the states and outputs of its upstream jobs.
         or exists (
             select from gaia.dependencies_on(job.subsystem || '/' || job.key) dependency,

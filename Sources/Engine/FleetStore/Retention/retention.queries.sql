@@ -111,6 +111,11 @@ with now_leading as (
     delete from gaia.decoding
     where name = any (array(
         select name from gaia.decoding where at < now() - interval '1 day' and exists (select from now_leading) for update skip locked))
+), missing_outputs as (
+    delete from gaia.missing_output
+    where ctid = any (array(
+        select ctid from gaia.missing_output where at < now() - interval '1 hour' and exists (select from now_leading)
+        order by at limit 200000 for update skip locked))
 ), used_keys as (
     -- By then, services have forgotten the idempotency keys of the deleted job.
     delete from gaia.used_key

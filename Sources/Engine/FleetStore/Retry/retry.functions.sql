@@ -283,7 +283,7 @@ begin
         -- A job that winds down may have stopped for another reason, and then the operator has not looked for lost steps yet.
         if locked.steps_doubted and locked.state = 'indeterminate' and not gaia.has_skipped_step(locked)
             and (locked.ends_as is null or locked.steps_started > 0 or (gaia.last_error(locked.errors)).code = 'undo.lost') then
-            update gaia.job set steps_doubted = false where subsystem = locked.subsystem and key = locked.key;
+            update gaia.job set steps_doubted = false, undos_doubted = false where subsystem = locked.subsystem and key = locked.key;
         end if;
     end loop;
     perform gaia.restart_jobs(chosen.subsystems, chosen.keys, gaia.new_error('retried', 'retried', note), chosen.payloads, repeated_jobs);

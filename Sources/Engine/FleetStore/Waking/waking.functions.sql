@@ -48,7 +48,9 @@ declare
 begin
     -- Waiting is not a failure, so reset the job's attempts, age and crashes. Otherwise a job that runs for months would hit their limits.
     update gaia.job
-    set attempt = 0, aged_from = null, crashes = 0, waited_token = case when ends_as is null then token else waited_token end
+    set attempt = 0, aged_from = null, crashes = 0, waited_token = case when ends_as is null then token else waited_token end,
+        -- An attempt that began after the failover has come to a wait, so each step before that wait has its row again.
+        undos_doubted = case when undos_doubted then ends_as is not null or gaia.may_have_ended(the_token) else false end
     where subsystem = the_subsystem and key = the_key and token = the_token and state = 'scheduled'
       and deferred_token is distinct from the_token
     returning resumed_token = token, case when ends_as is null then coalesce(

@@ -117,6 +117,27 @@ language sql stable security definer set search_path = pg_catalog, pg_temp as $$
             where (known.wal_timeline, known.database_oid, known.table_oid) <> (server.wal_timeline, server.database_oid, server.table_oid))
 $$;
 
+-- Whether the current server has taken over from the `known` one in a way that loses no commits. That is so after a clean restart, also
+-- if a rented server hides its timeline. It is also so after a switch to a synchronous standby. A recovery to an earlier time looks the
+-- same as that switch, except that the leader's last renewal is old.
+create or replace function gaia.is_orderly_change(known gaia.timeline) returns boolean
+language sql stable as $$
+    select (known.database_oid, known.table_oid) = (database_oid, table_oid) and (
+        exists (select from gaia.intact)
+        or known.is_synchronous and exists (select from gaia.leader where renewed_at > now() - interval '2 minutes'))
+    from gaia.server
+$$;
+
+-- Whether the attempt with this token may have written steps that a failover or a restore has lost. Unlike gaia.may_have_ended, it trusts
+-- an orderly change. Otherwise, after each planned switch, all jobs that ran then would need an operator when they are cancelled.
+create or replace function gaia.may_have_lost_steps(token bigint) returns boolean
+language sql stable security definer set search_path = pg_catalog, pg_temp as $$
+    select exists (select from gaia.timeline where cause in ('failover', 'restore') and token < token_floor and not is_orderly)
+        -- The leader has not noticed the change yet.
+        or gaia.may_have_ended(~(1::bigint << 63))
+            and not (select gaia.is_orderly_change(known) from gaia.timeline known order by id desc limit 1)
+$$;
+
 -- Whether a failover or a restore may have lost the commits made at `moment`. If the leader has not noticed the event yet, we suspect
 -- everything since its last renewal. We allow a second's margin, because `moment` can come from another machine's clock.
 create or replace function gaia.may_have_lost(moment timestamptz) returns boolean
@@ -137,16 +158,23 @@ declare
     known gaia.timeline;
     here gaia.server;
     is_intact constant boolean := exists (select from gaia.intact);
+    has_standby constant boolean := current_setting('synchronous_standby_names') <> ''
+        and current_setting('synchronous_commit') not in ('off', 'local');
+    was_orderly boolean;
     system bigint;
     why text;
 begin
     select * into known from gaia.timeline order by id desc limit 1;
     select * into here from gaia.server;
+    was_orderly := gaia.is_orderly_change(known);
     if not is_intact then
         insert into gaia.intact default values on conflict do nothing;
     end if;
     if (known.started_at, known.wal_timeline, known.database_oid, known.table_oid)
         = (here.started_at, here.wal_timeline, here.database_oid, here.table_oid) then
+        if known.is_synchronous <> has_standby then
+            update gaia.timeline set is_synchronous = has_standby where id = known.id;
+        end if;
         return;
     end if;
     begin
@@ -162,11 +190,13 @@ begin
         when is_intact then 'restart'
         else 'crash' end;
     return query
-    insert into gaia.timeline (id, started_at, wal_timeline, database_oid, table_oid, system_id, cause, token_floor, lost_since)
+    insert into gaia.timeline (
+        id, started_at, wal_timeline, database_oid, table_oid, system_id, cause, token_floor, lost_since, is_synchronous, is_orderly)
     values (
         coalesce(known.id, 0) + 1, here.started_at, here.wal_timeline, here.database_oid, here.table_oid, coalesce(system, 0), why,
         gaia.token_floor(),
-        case when why not in ('first', 'restart') then greatest(known.noticed_at, (select renewed_at from gaia.leader)) end)
+        case when why not in ('first', 'restart') then greatest(known.noticed_at, (select renewed_at from gaia.leader)) end,
+        has_standby, why = 'failover' and was_orderly)
     on conflict do nothing
     returning *;
 end $$;

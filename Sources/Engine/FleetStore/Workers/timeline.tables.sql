@@ -14,7 +14,11 @@ create table gaia.timeline (
     token_floor bigint not null,
     noticed_at timestamptz not null default now(),
     -- Commits after this time may be lost. Null for 'first' and 'restart'.
-    lost_since timestamptz
+    lost_since timestamptz,
+    -- Whether commits on this server waited for a synchronous standby when the leader last looked.
+    is_synchronous boolean not null default false,
+    -- A 'failover' that was only a restart, or a switch to a synchronous standby: see gaia.is_orderly_change.
+    is_orderly boolean not null default false
 );
 
 -- Tells a clean restart from a crash. PostgreSQL empties unlogged tables after a crash, and leaves them out of base backups. So the one

@@ -105,7 +105,8 @@ extension WorkerCore {
         let run = settled.run
         let replacement: Settlement
         switch settled.settlement {
-        case .succeed: replacement = .succeedWithoutOutput(reason: UnstorableOutput(refusal: reason).reason)
+        case .succeed where !run.arrival.run.needsOutput:
+            replacement = .succeedWithoutOutput(reason: UnstorableOutput(refusal: reason).reason)
         case .succeedWithoutOutput where !run.isRepeatable:
             let message = "the handler has succeeded, but the database refuses to store that: \(reason)"
             replacement = .markIndeterminate(JobFailure(.unsafe, code: "outcome.unstorable", message: message))

@@ -118,6 +118,10 @@ extension CodingSession {
             let summary = JSONValue.string(try arguments.text("summary"))
             switch try arguments.text("outcome") {
             case "succeeded":
+                // The task would succeed without its summary, although the session can still shorten it.
+                guard try arguments.text("summary").utf8.count <= DefaultLimits.outputBytes / 2 else {
+                    throw MCPTool.Failure("'summary' is too long to be stored; shorten it, and call finish_task again")
+                }
                 return try await self.send(.complete, arguments, ["output": .object(["summary": summary])])
             case "failed": return try await self.send(.fail, arguments, ["message": summary])
             case "impossible":

@@ -414,6 +414,8 @@ begin
                 select state, case
                     when not gaia.names_job(readable, type, subsystem) then '(hidden: it needs the grant read:' || type || ')'
                     when state <> 'succeeded' then (gaia.last_error(errors)).message
+                    when gaia.output_error(state, errors) is not null
+                        then '(its output was not stored: ' || (gaia.output_error(state, errors) ->> 'message') || ')'
                     when details_removed then '(retention has removed its output)' else gaia.summary_of(output) end as summary
                 from gaia.job where subsystem = upstream_subsystem and key = upstream_key limit 1
             ) upstream on true),

@@ -3,7 +3,7 @@ import FleetModel
 import Outbound
 
 /// The parameters of `network.resolve.v1`.
-package struct ResolveParameters: JobParameters {
+package struct ResolveParameters: JobParameters, ReadingParameters {
     package typealias Output = ResolveOutput
     package static let type: JobType = "network.resolve.v1"
     package static let outputSchema = JSONSchema.inferred(from: Output.self)

@@ -363,6 +363,8 @@ class Epoch:
         code = "outcome.invalid"
         if "log" in report.entry:
             del report.entry["log"], report.entry["log_offset"]
+        elif "progress" in report.entry:  # It must not cost the job its output.
+            del report.entry["progress"]
         elif "output" in report.entry:  # The work is done, so the job must not fail.
             del report.entry["output"]
             advice = "it must fit limits.output_bytes and a request" if error.status == 413 else "the server has refused it"

@@ -23,6 +23,7 @@ from . import fleet
 _API = "django.tasks" if django.VERSION >= (6, 0) else "django_tasks"  # Older versions need the package django-tasks.
 base, signals, exceptions = (import_module(f"{_API}.{name}") for name in ("base", "signals", "exceptions"))
 BaseTaskBackend: Any = import_string(f"{_API}.backends.base.BaseTaskBackend")
+TaskResult: Any = base.TaskResult
 Status = base.TaskResultStatus
 
 _TYPE = "{queue}.django-task.v1"
@@ -34,6 +35,18 @@ _STATUSES = {
     "cancelled": Status.FAILED,
     "indeterminate": Status.FAILED,
 }
+
+
+class _Result(TaskResult):
+    """A task can succeed although its value cannot be stored. That must not look as if it had returned None."""
+
+    __slots__ = ()
+
+    @property
+    def return_value(self) -> Any:
+        if isinstance(value := super().return_value, Unstorable):
+            raise ValueError(f"the task has succeeded, but its value was not stored: {value.reason}")
+        return value
 
 
 class FleetBackend(BaseTaskBackend):
@@ -81,7 +94,7 @@ class FleetBackend(BaseTaskBackend):
             errors=[_task_error(error["code"], error["message"]) for error in errors],
             worker_ids=[workers.get(attempt, record.get("worker", "")) for attempt in attempts],
         )
-        return _with_value(result, record.get("output"))  # If the value was not stored, the last of its errors says why.
+        return _with_value(result, Unstorable(record["output_error"]) if "output_error" in record else record.get("output"))
 
     def declare_handlers(self) -> None:
         options = {name.lower(): value for name, value in self.options.items()}
@@ -111,15 +124,13 @@ class FleetBackend(BaseTaskBackend):
             output = Unstorable(f"the result of the task is not JSON data: {error}")
         finished = replace(result, status=Status.SUCCESSFUL, finished_at=timezone.now())
         # The task has had its effect, so the error of a receiver must not cause a retry. Django logs it.
-        signals.task_finished.send_robust(
-            type(self), task_result=_with_value(finished, None if isinstance(output, Unstorable) else output)
-        )
+        signals.task_finished.send_robust(type(self), task_result=_with_value(finished, output))
         return output
 
     def _result(self, task: Any, job: str, payload: dict[str, Any], **known: Any) -> Any:
         members: dict[str, Any] = dict.fromkeys(["enqueued_at", "started_at", "last_attempted_at", "finished_at"])
         members |= {"status": Status.READY, "errors": [], "worker_ids": [], **known}
-        return base.TaskResult(task=task, id=job, backend=self.alias, args=payload["args"], kwargs=payload["kwargs"], **members)
+        return _Result(task=task, id=job, backend=self.alias, args=payload["args"], kwargs=payload["kwargs"], **members)
 
 
 def _find(path: str) -> Any:

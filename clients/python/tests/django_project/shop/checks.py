@@ -13,7 +13,7 @@ from gaia_fleet import testing
 from gaia_fleet.django import fleet
 
 from .models import Booking
-from .tasks import SUBSYSTEM, audit, book, flaky, report
+from .tasks import SUBSYSTEM, audit, book, flaky, measure, report
 
 pytestmark = pytest.mark.django_db
 
@@ -59,6 +59,13 @@ def test_a_task_has_its_result() -> None:
     assert (result.status, result.return_value, result.attempts, result.errors) == ("SUCCESSFUL", [700, 100], 1, [])
     assert result.enqueued_at <= result.started_at <= result.finished_at
     assert (book.get_result(result.id).args, book.get_result(result.id).kwargs) == ([7], {"times": 100})
+
+
+def test_a_value_that_was_not_stored_is_an_error() -> None:
+    result = finished(measure.enqueue())
+    assert (result.status, result.attempts) == ("SUCCESSFUL", 1)
+    with pytest.raises(ValueError, match="its value was not stored"):
+        _ = result.return_value
 
 
 def test_a_task_is_retried_and_keeps_its_errors() -> None:

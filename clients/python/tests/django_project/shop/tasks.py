@@ -55,6 +55,11 @@ def leak(params: dict[str, int], job: PlainJob) -> None:
 
 
 @task(queue_name=SUBSYSTEM)
+def measure() -> object:
+    return object()
+
+
+@task(queue_name=SUBSYSTEM)
 def book(cents: int, *, times: int = 1) -> tuple[int, int]:
     return Booking.objects.create(cents=cents * times).cents, times
 
