@@ -27,6 +27,7 @@ private struct OwnTrace: JobMiddleware {
 private func tracingClient(_ recorder: JobRecorder, middleware: [any JobMiddleware] = []) -> FleetClient {
     FleetClient(
         transport: recorder.client.transport, name: "test", middleware: middleware,
+        payloadBytesMax: DefaultLimits.payloadBytes,
         traceparent: { FleetClient.currentTraceparent })
 }
 
