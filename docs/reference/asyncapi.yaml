@@ -259,6 +259,8 @@ components:
               state:
                 enum: [succeeded, discarded, cancelled, indeterminate]
               output: {description: 'If the job succeeded: what its handler returned. Built-in types have a schema TYPE.output.'}
+              output_error: {type: string, description: 'Instead of `output`: the job succeeded, but its output was not stored, for
+                  this reason.'}
               details_removed: {const: true, description: 'The job succeeded, and retention has removed its output.'}
               error:
                 type: object
@@ -811,6 +813,10 @@ components:
           description: Only if the job was refused.
           enum: [key_conflict, invalid_job, not_enqueued, not_confirmed, late_request, request_id_reused]
           type: string
+        job_state:
+          description: 'For a `duplicate`: the state of the job that has the key. That job keeps its own options.'
+          enum: [scheduled, queued, running, retrying, succeeded, discarded, cancelled, indeterminate]
+          type: string
         key: {type: string}
         message: {description: 'The reason, if the status alone does not say it.', type: string}
         next_at: {description: The next tick of a schedule., type: string}
@@ -1098,7 +1104,7 @@ components:
             refused_hosts:
               items: {type: string}
               type: array
-          required: [denied_downloads, dialogs, dialogs_total, ignored_file_choosers, popups, refused_hosts]
+          required: [denied_downloads, dialogs, dialogs_total, popups, refused_hosts]
           type: object
         sign_in:
           additionalProperties: true
@@ -1371,7 +1377,7 @@ components:
             refused_hosts:
               items: {type: string}
               type: array
-          required: [denied_downloads, dialogs, dialogs_total, ignored_file_choosers, popups, refused_hosts]
+          required: [denied_downloads, dialogs, dialogs_total, popups, refused_hosts]
           type: object
         screenshot:
           additionalProperties: true
@@ -1865,9 +1871,7 @@ components:
             required: [access_count, content, created_at, happened_at, id, language, metadata, tags, type, user]
             type: object
           type: array
-        mode:
-          enum: [text, vector, fused]
-          type: string
+        mode: {type: string}
         model: {type: string}
         notice: {type: string}
       required: [memories, mode]
@@ -2123,7 +2127,7 @@ components:
         withheld:
           items: {type: string}
           type: array
-      required: [duration_ms, exit, max_resident_bytes, stderr, stdout, strays, system_ms, user_ms]
+      required: [duration_ms, exit, stderr, stdout, strays, system_ms, user_ms]
       type: object
     process.run.v1:
       additionalProperties: false
@@ -2253,7 +2257,7 @@ components:
         withheld:
           items: {type: string}
           type: array
-      required: [duration_ms, exit, max_resident_bytes, stderr, stdout, strays, system_ms, user_ms]
+      required: [duration_ms, exit, stderr, stdout, strays, system_ms, user_ms]
       type: object
     session.task.v1:
       additionalProperties: false
