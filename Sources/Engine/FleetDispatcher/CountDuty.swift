@@ -8,7 +8,7 @@ actor CountDuty {
     private var types: Set<String> = []
 
     private static let batchMax = 5_000
-    /// Producers choose the types of pull workers' jobs, and each type makes new series.
+    /// Producers can choose the types of some subsystems freely, and each type makes new series.
     private static let typesMax = 1_000
 
     init(_ context: DutyContext) { (store, factory) = (context.store, context.record.factory) }

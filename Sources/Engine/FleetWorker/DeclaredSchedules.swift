@@ -18,10 +18,10 @@ extension Worker {
             // If two services both declared "nightly", each start of one would delete the schedule of the other.
             let stored = try await store.schedule(named: schedule.job.key)
             if let stored, !subsystems.contains(String(stored.type.prefix { $0 != "." })) {
-                let command: ShellCommand = "gaia cron remove \(stored.name)"
                 throw ScheduleRefusal(
                     stored.name,
-                    "a schedule for \(stored.type) has this name; choose another, or remove that one: \(command)")
+                    "a schedule for \(stored.type) has this name; choose another, or remove that one: "
+                        + "\(shell: "gaia cron remove \(stored.name)")")
             }
             do { _ = try await store.firstTick(of: schedule) } catch {
                 guard error is UnknownZone || error is InvalidJobDocument else { throw error }
@@ -36,9 +36,8 @@ extension Worker {
             logger.info("the schedule '\(schedule.job.key)' is set, and its next tick is at \(answer.nextAt)\(remark)")
         }
         for name in try await store.declaredSchedules(of: definitions.map(\.type), except: schedules.map(\.job.key)) {
-            let command: ShellCommand = "gaia cron remove \(name)"
             logger.warning(
-                "the schedule '\(name)' still exists, but this release does not declare it; to remove it: \(command)"
+                "the schedule '\(name)' still exists, but this release does not declare it; to remove it: \(shell: "gaia cron remove \(name)")"
             )
         }
     }

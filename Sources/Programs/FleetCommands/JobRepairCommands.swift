@@ -150,18 +150,18 @@ extension JobCommand {
         @OptionGroup var settings: SettingsOptions
         @OptionGroup var job: JobArgument
         @Option(help: ArgumentHelp("When the job is due, such as 2027-01-31T08:00:00Z.", valueName: "time"))
-        var at: String?
+        var dueAt: String?
         @Option(duration: "How long from now the job waits.")
         var delay: Duration?
 
         func validate() throws {
-            guard (at == nil) != (delay == nil) else { throw ValidationError("give either --at or --delay") }
+            guard (dueAt == nil) != (delay == nil) else { throw ValidationError("give either --due-at or --delay") }
         }
 
         func run() async throws {
             let loaded = try settings.load()
             let identity = try await job.find(loaded)
-            let moved = try await loaded.perform(RescheduleJob(identity, to: at, after: delay))
+            let moved = try await loaded.perform(RescheduleJob(identity, to: dueAt, after: delay))
             Terminal.print("\(identity) is due at \(moved.notBefore)")
         }
     }

@@ -19,12 +19,11 @@ struct JobDocumentTests {
              "deadline_ms": 60000, "max_attempts": 3, "reply_to": "answers", "correlation_id": "c-1", "subject": "class 4b"}
             """)
         #expect(document.delay == .seconds(5))
-        #expect(
-            document.job
-                == Job(
-                    type: "api.request.v1", key: "order-17", payload: Array(#"{"url":"http://x"}"#.utf8),
-                    replyTo: "answers",
-                    correlationID: "c-1", subject: "class 4b", deadline: .seconds(60), attemptsMax: 3))
+        var expected = Job(
+            type: "api.request.v1", key: "order-17", payload: Array(#"{"url":"http://x"}"#.utf8), replyTo: "answers",
+            correlationID: "c-1", subject: "class 4b", deadline: .seconds(60), attemptsMax: 3)
+        expected.delay = .seconds(5)
+        #expect(document.job == expected)
     }
 
     @Test("Optional members can be omitted")

@@ -48,7 +48,11 @@ extension LayerTests {
             } else if line.hasPrefix("#endif") {
                 _ = branches.popLast()
             } else if !line.hasPrefix("//"), !branches.contains(false) {
-                problems += suspects.filter { line.contains($0.text) }.map { "\($0.text): \($0.advice)" }
+                // Each platform declares this type, but in its own way. A branch that only macOS takes can name it.
+                let found = suspects.filter {
+                    line.contains($0.text) && !($0.text == "pthread_t" && branches.contains(true))
+                }
+                problems += found.map { "\($0.text): \($0.advice)" }
             }
         }
         return problems

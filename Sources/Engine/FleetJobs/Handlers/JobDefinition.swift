@@ -57,7 +57,11 @@ public protocol JobParameters: Codable, Sendable, DecodableWithDefaults {
 
 extension JobParameters {
     /// Inferred from the type.
-    public static var schema: JSONSchema { .inferred(from: Self.self) }
+    public static var schema: JSONSchema {
+        let inferred = JSONSchema.inferred(from: Self.self)
+        // A type without members reads nothing, so the inference cannot see that it is written as an object.
+        return inferred == .any() && MemoryLayout<Self>.size == 0 ? .object([:]) : inferred
+    }
     /// Inferred from ``Output``, if that is `Decodable`.
     public static var outputSchema: JSONSchema {
         guard let output = Output.self as? any Decodable.Type else { return .any() }
