@@ -85,7 +85,7 @@ struct ChangedTypeTests {
                 try await context.signal(JobSignal<Void>("go"))
             }
         }
-        try await TestFleet.use(workers: 0) { fleet in
+        try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
             func reach(_ state: String) async throws {
                 try await eventually("the state \(state)") { () async throws -> Bool in
                     try await fleet.store.job("k", subsystem: "test", for: .trusted).first?.state == state

@@ -170,3 +170,10 @@ extension FleetStore {
         try await pool.execute(SQL.statusLeader(lockClass: Int64(Self.leaderLockClass)))
     }
 }
+
+extension FleetStore {
+    /// Whether a type has an open job, a schedule or a live worker. This can read all jobs, so do not ask often.
+    package func isInUse(_ type: JobType) async throws -> Bool {
+        try await pool.execute(SQL.typeIsInUse(type: type.name))
+    }
+}

@@ -449,3 +449,12 @@ left join lateral (
 ) dependent on true
 where job.state = 'indeterminate' or gaia.blocks_group(job) or dependent.key is not null and coalesce(job.state = 'discarded', true)
 order by job.finished_at, listed.subsystem, listed.key;
+
+-- name: typeIsInUse :one
+-- Whether the ledger shows that jobs of a type wait or will come: it has such a job, a schedule, or a live worker with the handler.
+select exists (select from gaia.worker where state <> 'gone' and lease_until > now() and types ->> @type::text is not null)
+    or exists (select from gaia.cron where type = @type::text)
+    or exists (
+        select from gaia.job
+        where subsystem = split_part(@type::text, '.', 1) and type = @type::text and (finished_at is null or state = 'indeterminate')
+    ) as is_in_use;

@@ -92,11 +92,6 @@ extension FleetStore {
         try await pool.execute(SQL.jobTypes(limit: Self.typesMax)).map { try JobTypeRecord($0) }
     }
 
-    /// Whether a type has an open job, a schedule or a live worker. This can read all jobs, so do not ask often.
-    package func isInUse(_ type: JobType) async throws -> Bool {
-        try await pool.execute(SQL.typeIsInUse(type: type.name))
-    }
-
     /// The releases of the workers that hold a lease, the oldest first. Remote workers count only if they name one, or their types.
     package func releases() async throws -> [ReleaseRecord] {
         try await pool.execute(SQL.statusReleases(atMost: Self.workersMax))

@@ -72,15 +72,6 @@ from gaia.job_type, unnest(job_type.schema || job_type.earlier_schemas) with ord
 where job_type.name = any (@types::text[])
 order by job_type.name, version.position;
 
--- name: typeIsInUse :one
--- Whether the ledger shows that jobs of a type wait or will come: it has such a job, a schedule, or a live worker with the handler.
-select exists (select from gaia.worker where state <> 'gone' and lease_until > now() and types ->> @type::text is not null)
-    or exists (select from gaia.cron where type = @type::text)
-    or exists (
-        select from gaia.job
-        where subsystem = split_part(@type::text, '.', 1) and type = @type::text and (finished_at is null or state = 'indeterminate')
-    ) as is_in_use;
-
 -- name: subsystemSetMode :one
 -- Sets a subsystem's mode. If remote workers serve the subsystem, we refuse any mode but 'fair'.
 with changed as (
