@@ -17,7 +17,7 @@ returns table (
     state text, attempt integer, attempts_max integer, token bigint, worker bigint, epoch integer, claimed_at timestamptz,
     due_at timestamptz, not_before timestamptz, message_seen_at timestamptz, repeatable boolean, crashes smallint,
     finished_at timestamptz, errors jsonb, queued_at timestamptz, started_at timestamptz, aged_from timestamptz, deadline_at timestamptz,
-    expires_at timestamptz, steps_doubted boolean)
+    expires_at timestamptz, steps_doubted boolean, undos_doubted boolean)
 language sql stable as $$
     select
         case when is_postponed then 'queued' else outcome.state end as state,
@@ -34,14 +34,15 @@ language sql stable as $$
         coalesce(job.aged_from, now()) as aged_from,
         coalesce(job.deadline_at, new_deadline) as deadline_at,
         coalesce(new_deadline, job.expires_at) as expires_at,
-        steps_doubted
+        steps_doubted, undos_doubted
     from (
         select
             -- If the job is still 'running' under an earlier claim, we take it away from that claim first.
             case when job.state = 'running' then gaia.without_owner(job, job.worker = the_worker and job.epoch = the_epoch)
                 else job end as freed,
-            -- The trigger job_changed would set this too, but only after the claim has needed it.
+            -- The trigger job_changed would set these two as well, but only after the claim and gaia.end_unclaimed have needed them.
             job.steps_doubted or case when job.state = 'running' then gaia.may_have_ended(job.token) else false end as steps_doubted,
+            job.undos_doubted or case when job.state = 'running' then gaia.may_have_lost_steps(job.token) else false end as undos_doubted,
             -- Why the job must not run, or null. 'step': an earlier attempt has begun a step that must not be repeated.
             case when job.steps_started > 0 then 'step'
                 when not job.is_undoing and (
@@ -118,7 +119,7 @@ begin
     ), claimed as (
         update gaia.job
         set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
-            finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at, steps_doubted) = (
+            finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at, steps_doubted, undos_doubted) = (
                 select * from gaia.claim_of(
                     job, locked.worker, locked.epoch, lowest_token, locked.attempts_max, locked.repeatable)),
             alone = locked.must_run_alone, waits_for = null, release = (select release from gaia.worker where id = locked.worker)

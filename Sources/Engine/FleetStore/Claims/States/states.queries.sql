@@ -72,7 +72,7 @@ with claimer as materialized (
 ), stored as (
     update gaia.job
     set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
-        finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at, steps_doubted) = (
+        finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at, steps_doubted, undos_doubted) = (
             select * from gaia.claim_of(job, @worker, @epoch, lowest_token, known.attempts_max, known.repeatable)),
         release = known.release, alone = false, waits_for = null
     -- gaia.insert_jobs has locked these jobs. So gaia.backlog_allows sees what the last holder of the lock has done.
