@@ -21,13 +21,16 @@ struct OldSnapshotTests {
                     var totals: [Int64] = []
                     for round in 1...300 {
                         try await Self.runJobs(round: round, subjects: subjects, by: owner, on: pool)
+                        // Autovacuum can do this at any time. The best plan must not depend on how many levels each index has by then.
+                        if round.isMultiple(of: 10) { try await pool.script("analyze gaia.backlog") }
                         if round.isMultiple(of: 100) {
                             totals.append(try await Self.indexEntriesRead(pool))
                             try await snapshot.script("select 1")
                         }
                     }
                     // If each round read all old versions, the last hundred would read five times as many as the first.
-                    let (first, last) = (totals[0], totals[2] - totals[1])
+                    let (first, second, last) = (totals[0], totals[1] - totals[0], totals[2] - totals[1])
+                    #expect(second < first * 3 / 2)
                     #expect(last < first * 3 / 2)
                 }
             }

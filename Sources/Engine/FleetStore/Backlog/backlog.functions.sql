@@ -26,8 +26,8 @@ create or replace function gaia.lane_jobs(
 returns table (key text, turn bigint, since timestamptz, ready_at timestamptz)
 language sql stable as $$
     select key, turn, since, ready_at from gaia.backlog
-    where subsystem = the_subsystem and subject = the_subject and priority = the_priority and type = the_type and state = 'ready'
-      and roots = the_roots and turn >= head
+    where subsystem collate "C" = the_subsystem and subject = the_subject and priority = the_priority and type = the_type
+      and state = 'ready' and roots = the_roots and turn >= head
     order by turn limit at_most
 $$;
 
@@ -424,7 +424,7 @@ begin
         select entry.key, taken_at, job.state = 'running' as is_lost
         from gaia.backlog entry
         left join gaia.job_by_key(entry.subsystem, entry.key) job on true
-        where entry.subsystem = the_subsystem and taken_at is not null
+        where entry.subsystem collate "C" = the_subsystem and taken_at is not null
           and case when job.state = 'running' then not gaia.epoch_lives(job.worker, job.epoch)
                   -- The job's owner is gone. If another worker has taken the job since, give that worker time to claim it.
                   and ((entry.worker, entry.epoch) = (job.worker, job.epoch) or taken_at not between now() - patience and now() + patience
@@ -468,7 +468,7 @@ begin
         select ctid from gaia.lane
         where subsystem = the_subsystem and generation = clock.generation and head is null and charged_at < now() - interval '1 minute'
           and (select key from gaia.backlog
-            where subsystem = lane.subsystem and subject = lane.subject and priority = lane.priority and taken_at is not null
+            where subsystem collate "C" = lane.subsystem and subject = lane.subject and priority = lane.priority and taken_at is not null
               and take_number >= clock.oldest_take
             limit 1) is null
         limit 10000));

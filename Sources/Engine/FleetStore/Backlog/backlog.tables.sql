@@ -54,9 +54,12 @@ create table gaia.backlog (
     primary key (key, subsystem),
     constraint backlog_owner check (num_nonnulls(worker, epoch, request, taken_at) = case state when 'taken' then 4 else 0 end)
 ) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000);
-create index backlog_ready on gaia.backlog (subsystem, subject, priority, type, roots, turn) where state = 'ready';
+-- Statements that need backlog_ready or backlog_taken must say `subsystem collate "C" = ...`, which the primary key cannot answer. After an
+-- ANALYZE of the empty table, PostgreSQL prefers the index with the fewest levels. These two have wide entries, so it could otherwise read
+-- the whole primary key for each pick.
+create index backlog_ready on gaia.backlog (subsystem collate "C", subject, priority, type, roots, turn) where state = 'ready';
 create index backlog_worker on gaia.backlog (worker, request) where worker is not null;
-create index backlog_taken on gaia.backlog (subsystem, subject, priority, take_number) where taken_at is not null;
+create index backlog_taken on gaia.backlog (subsystem collate "C", subject, priority, take_number) where taken_at is not null;
 -- Finds the job that is at the front of each group. The index is unique, so that even a bug cannot make a group run two jobs at once.
 create unique index backlog_first on gaia.backlog (group_name, subsystem)
     where group_name is not null and state not in ('new', 'behind', 'replaced');

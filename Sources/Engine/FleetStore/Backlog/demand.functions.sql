@@ -15,7 +15,7 @@ $$;
 
 create or replace function gaia.taken_jobs(the_subsystem text, at_most bigint) returns setof gaia.backlog
 language sql stable as $$
-    select * from gaia.backlog where subsystem = the_subsystem and taken_at is not null order by subject limit at_most
+    select * from gaia.backlog where subsystem collate "C" = the_subsystem and taken_at is not null order by subject limit at_most
 $$;
 
 create or replace function gaia.blocked_jobs(the_subsystem text, at_most bigint) returns setof gaia.backlog

@@ -71,10 +71,10 @@ begin
     if rule.concurrency is not null then
         if the_subject is null then
             select count(*) into running from gaia.backlog
-            where subsystem = the_subsystem and taken_at is not null and type = coalesce(the_type, type);
+            where subsystem collate "C" = the_subsystem and taken_at is not null and type = coalesce(the_type, type);
         else
             select count(*) into running from gaia.backlog
-            where subsystem = the_subsystem and taken_at is not null and subject = the_subject;
+            where subsystem collate "C" = the_subsystem and taken_at is not null and subject = the_subject;
         end if;
         room := greatest(0, least(room, rule.concurrency - running));
         opens_at := case room when 0 then 'infinity'::timestamptz end;

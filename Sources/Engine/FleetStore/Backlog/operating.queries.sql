@@ -60,7 +60,8 @@ cross join lateral (
         select since, not exists (select from gaia.pause where scope in ('*', name)) and type not in (select scope from gaia.pause)
             and subject not in (
                 select subject from gaia.lane where subsystem = name and opens_at is not null order by opens_at limit 10000) as can_start
-        from gaia.backlog where subsystem = name and state = 'ready' order by subject, priority, type, roots, turn limit @count_max
+        from gaia.backlog where subsystem collate "C" = name and state = 'ready'
+        order by subject, priority, type, roots, turn limit @count_max
     ) entry
 ) ready
 -- If the count above stopped at @count_max, it may have missed the oldest job. So we also look at the first jobs of the lanes
@@ -90,7 +91,7 @@ with sample as materialized (
     select subject, count(*) filter (where state = 'taken') as running, count(*) filter (where state = 'ready') as ready,
         count(*) filter (where state not in ('taken', 'ready')) as held, min(since) filter (where state <> 'taken') as since
     from (
-        (select subject, state, since from gaia.backlog where subsystem = @subsystem::text and state = 'ready'
+        (select subject, state, since from gaia.backlog where subsystem collate "C" = @subsystem::text and state = 'ready'
             order by subject limit @count_max::int8)
         union all
         select subject, state, since from gaia.taken_jobs(@subsystem, @count_max)
@@ -122,7 +123,7 @@ from (
     cross join lateral (
         select count(*) as jobs, min(since) as since
         from (
-            select since from gaia.backlog where subsystem = @subsystem and subject = candidate.subject and state = 'ready'
+            select since from gaia.backlog where subsystem collate "C" = @subsystem and subject = candidate.subject and state = 'ready'
             order by priority, type, roots, turn limit @count_max) entry
     ) counted
 ) listed
@@ -169,7 +170,8 @@ select entry.state, entry.group_name as group, entry.subject <> '' as has_subjec
         limit 1) end as limit,
     gaia.is_served(entry.type) as is_served, entry.roots, gaia.is_served(entry.type, entry.roots) as has_roots,
     (select count(*) from (
-        select from gaia.backlog where entry.state = 'ready' and subsystem = @subsystem and subject = entry.subject and state = 'ready'
+        select from gaia.backlog
+        where entry.state = 'ready' and subsystem collate "C" = @subsystem and subject = entry.subject and state = 'ready'
         order by priority limit @count_max) ready) as subject_waiting,
     taken.subject_running, taken.running, gaia.weight_of(@subsystem, entry.subject) as weight,
     coalesce(lanes.has_higher, false) as has_higher, coalesce(lanes.has_others, false) as has_others
@@ -224,11 +226,11 @@ select listed.name, rule.rate, rule.burst, rule.concurrency, coalesce(permit.hel
         select from gaia.backlog where limit_name = listed.name and state = 'limited'
         union all
         select from gaia.backlog
-        where listed.name ~ '^(subsystem|type)\.[^*]*$' and subsystem = split_part(listed.name, '.', 2) and state = 'ready'
+        where listed.name ~ '^(subsystem|type)\.[^*]*$' and subsystem collate "C" = split_part(listed.name, '.', 2) and state = 'ready'
           and (listed.name like 'subsystem.%' or type = substr(listed.name, 6))
         union all
         select from gaia.backlog
-        where listed.name like 'subject.%' and subsystem = split_part(listed.name, '.', 2) and state = 'ready'
+        where listed.name like 'subject.%' and subsystem collate "C" = split_part(listed.name, '.', 2) and state = 'ready'
           and subject = substring(listed.name from '^subject\.[^.]*\.(.+)$')
         limit 100000) entry) as waiting,
     case when rule.name is not null then gaia.limit_warning(rule.*) end as warning

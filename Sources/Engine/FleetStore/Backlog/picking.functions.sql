@@ -199,7 +199,7 @@ begin
         cross join lateral (
             select count(*) as running, greatest(0, date_part('epoch', sum(moment - greatest(taken_at, charged_at)))) as seconds
             from gaia.backlog
-            where is_measured and subsystem = clock.subsystem and subject = candidate.subject and priority = candidate.priority
+            where is_measured and subsystem collate "C" = clock.subsystem and subject = candidate.subject and priority = candidate.priority
               and taken_at is not null and take_number >= clock.oldest_take
         ) used
         left join lateral (select * from gaia.limit_room(clock.subsystem, null, subject) where has_limits) allowed on true
@@ -317,7 +317,7 @@ begin
     clock.picks_left := 32 + cardinality(subjects);
     clock.oldest_take := (
         select coalesce(min(take_number), clock.oldest_take) from gaia.backlog
-        where subsystem = clock.subsystem and taken_at is not null and take_number >= clock.oldest_take);
+        where subsystem collate "C" = clock.subsystem and taken_at is not null and take_number >= clock.oldest_take);
     return clock;
 end $$;
 

@@ -70,7 +70,8 @@ with served as materialized (
     where jobs = 0 or worker.id <> all (array(select unnest(gaia.reserved_workers(array(select name from served)))))
 )
 select case when type is null then 1 else (
-        select greatest(count(*), 1) from (select from gaia.backlog where subsystem = served.name and state = 'ready' limit @limit) ready
+        select greatest(count(*), 1)
+        from (select from gaia.backlog where subsystem collate "C" = served.name and state = 'ready' limit @limit) ready
     ) end as jobs,
     array(
         select id from free

@@ -60,7 +60,8 @@ declare
 begin
     for plugin in
         select name, waiting_lister
-        from gaia.pull_subsystem, lateral (select from gaia.backlog where backlog.subsystem = name and taken_at is not null limit 1) taken
+        from gaia.pull_subsystem, lateral (
+            select from gaia.backlog where backlog.subsystem collate "C" = name and taken_at is not null limit 1) taken
         where waiting_lister is not null
     loop
         return query execute format('select $1, key, worker from gaia.%I()', plugin.waiting_lister) using plugin.name;

@@ -47,7 +47,7 @@ with stuck as materialized (
       and not exists (select from gaia.dependency where subsystem = 'session' and key = waiting.key and state = 'blocked' offset 0)
 ), staged (stage, key) as not materialized (
     select 'running', key from gaia.backlog
-    where subsystem = 'session' and taken_at is not null and key not in (select key from asking)
+    where subsystem collate "C" = 'session' and taken_at is not null and key not in (select key from asking)
     union all
     select 'asking', key from asking
     union all
