@@ -118,7 +118,8 @@ def test_only_the_end_of_a_job_is_logged_as_an_error(
         result = testing.run(fleet.type("shop.test.v1"), {"how": how})
     assert [record.levelname for record in caplog.records] == levels
     assert all(record.exc_info for record in caplog.records)
-    assert not levels or f"shop/test is {result.state}" in caplog.messages[-1]
+    end = "has succeeded, but its output cannot be stored" if how == "output" else f"is {result.state}"
+    assert not levels or f"shop/test {end}" in caplog.messages[-1]
 
 
 WATCHED = """

@@ -66,14 +66,17 @@ class Unstorable:
     reason: str
 
 
-def result_members(kind: Any, value: Any, place: str) -> dict[str, Any]:
-    """What a handler or a step has returned, as `output`, or else `output_error`. Its work is done, so this never fails."""
+def result_members(kind: Any, value: Any, place: str) -> tuple[dict[str, Any], BaseException | None]:
+    """What a handler or a step has returned, as `output`, or else `output_error` and the exception behind it, for the log.
+
+    Its work is done, so this never fails.
+    """
     if isinstance(value, Unstorable):
-        return {"output_error": value.reason[:1000]}
+        return {"output_error": value.reason[:1000]}, None
     try:
-        return {"output": values.encode(kind, value, place, values.RESULT_DEPTH_MAX)}
+        return {"output": values.encode(kind, value, place, values.RESULT_DEPTH_MAX)}, None
     except BaseException as error:  # Serializers can raise anything.
-        return {"output_error": text(error)[:1000]}
+        return {"output_error": text(error)[:1000]}, error
 
 
 def text(value: object) -> str:

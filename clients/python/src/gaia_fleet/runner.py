@@ -66,9 +66,9 @@ async def _handle(attempt: Attempt, job: Job | PlainJob) -> Outcome:
                 await attempt.steps.leave()
     if attempt.steps and attempt.steps.branches.ending:
         raise Suspended
-    result = result_members(definition.output, output, "output")
+    result, cause = result_members(definition.output, output, "output")
     if "output_error" in result and not attempt.is_rehearsal:
-        log.error("%s has succeeded, but its output cannot be stored: %s", job.id, result["output_error"])
+        log.error("%s has succeeded, but its output cannot be stored: %s", job.id, result["output_error"], exc_info=cause)
     if attempt.enqueued_on and isinstance(job, Job):
         await _despite_cancellation(in_thread(attempt.confirm_enqueued))
     elif attempt.enqueued_on:

@@ -242,7 +242,7 @@ class Steps:
 
     def _record(self, body: Body, output: Any, began: float) -> Step:
         name = body.name
-        result = {"output": None} if name.startswith(UNDO) else result_members(body.kind, output, "result")
+        result = {"output": None} if name.startswith(UNDO) else result_members(body.kind, output, "result")[0]
         record = partial(self.ask, "record", name, took_ms=round((time.monotonic() - began) * 1000), **body.within)
         try:
             step = record(**result)
