@@ -43,6 +43,7 @@ enum TrapGuard {
         defer { pthread_attr_destroy(&attributes) }
         pthread_attr_setstacksize(&attributes, stackBytes)
         #if canImport(Darwin)
+        // swift-format-ignore: NeverUseImplicitlyUnwrappedOptionals
         var thread: pthread_t! = nil
         #else
         var thread: pthread_t = 0

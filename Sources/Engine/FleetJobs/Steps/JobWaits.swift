@@ -5,7 +5,6 @@ import Foundation
 #endif
 // Sleeps, signals and calls, as a handler sees them.
 
-
 extension JobContext {
     /// Waits without a slot and without using an attempt. The attempt ends, and the handler runs again when the time is over.
     ///
