@@ -150,7 +150,7 @@ public enum JobArrival: Sendable, Equatable {
     /// The ledger had the job already, in this state. A transaction does not tell the state, so it is nil there. If a connection breaks
     /// during `send`, the job can be a repeat of that same call.
     case repeated(JobState?)
-    /// The sender has not asked the ledger. A job without a delay, expiry, priority, group or `after` goes directly to its queue, so
+    /// This is no failure: the sender has not asked the ledger. A job without a delay, expiry, priority, group or `after` goes directly to its queue, so
     /// that it needs no database. It runs once in either case. A handle that was found by its key has this value too.
     case unknown
 }
@@ -230,7 +230,8 @@ public enum FleetClientError: Error, Sendable, Equatable, CustomStringConvertibl
             "the fleet has not confirmed \(reasons.count) of the jobs; you can send them again with the same keys"
                 + (reasons.min { $0.key < $1.key }.map { ". \($0.key): \($0.value)" } ?? "")
         case .rejected(let job, let reason, let message): "\(job) was rejected (\(reason)): \(message)"
-        case .failed(let job, let state, let code, let message): "\(job) is \(state.rawValue): \(code): \(message)"
+        case .failed(let job, let state, let code, let message):
+            "\(job) is \(state.rawValue): \(code == state.rawValue ? "" : "\(code): ")\(message)"
         case .outputNotStored(let job, let reason): "\(job) has succeeded, but its output was not stored: \(reason)"
         case .outputRemoved(let job):
             "\(job) has succeeded, but retention has removed its output; to run it again, use another key"

@@ -118,10 +118,12 @@ public struct JobRunner: Sendable {
         var random = SplitMix64(seed: 1)
         var (attempt, age, worked, settlements) = (1, Duration.zero, Duration.zero, [Settlement]())
         var windDown: WindDown?
-        var remaining: Duration? { windDown == nil ? job.deadline.map { $0 - worked - ledger.now } : nil }
+        // Skips leave out the real time that the handler has worked, so that a test can compare `skippedTime` exactly.
+        var untilDeadline: Duration? { windDown == nil ? job.deadline.map { $0 - ledger.now } : nil }
+        var remaining: Duration? { untilDeadline.map { $0 - worked } }
         var untilCancel: Duration? { windDown == nil ? ledger.cancelTime.map { max($0 - ledger.now, .zero) } : nil }
         func skip(_ time: Duration) {
-            let time = min(time, untilCancel ?? time, max(remaining ?? time, .zero))
+            let time = min(time, untilCancel ?? time, max(untilDeadline ?? time, .zero))
             memory.value.withLock { $0.now += time }
         }
         func settle(_ outcome: Outcome) -> Settlement {
@@ -191,7 +193,7 @@ public struct JobRunner: Sendable {
                 try await answerCalls(of: memory)
                 let pause = [ledger.due.map { $0 - ledger.now }, untilCancel].compactMap(\.self).min()
                 if let remaining, pause ?? remaining >= remaining {
-                    skip(max(remaining, .zero))
+                    skip(pause ?? untilDeadline ?? .zero)
                     if hasWoundDown(.overdue) { break attempts }
                     continue
                 }
@@ -378,7 +380,7 @@ private struct AttemptLedger: StepLedger {
         let ledger = AttemptLedger(memory: memory, token: token) {
             _ = own.value.withLock(\.steps)?.end(.handedBack, after: nil, timeout: .zero)
         }
-        let steps = AttemptSteps(ledger, hasSteps: token > 1, undoReason: undoReason)
+        let steps = AttemptSteps(ledger, hasSteps: !ledger.recordedSteps().isEmpty, undoReason: undoReason)
         own.value.withLock { $0.steps = steps }
         return steps
     }

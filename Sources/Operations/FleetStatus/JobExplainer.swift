@@ -95,6 +95,10 @@ package struct JobExplainer: Sendable {
             return ("cancelled", "It was \(reason.hasPrefix("cancelled ") ? "" : "cancelled: ")\(reason).")
         case .indeterminate:
             if let stopped = try await store.stoppedJob(record.identity), let obstacle = StepObstacle(stopped) {
+                // Its error is long, and the timeline has it.
+                if case .undecodable = obstacle {
+                    return ("indeterminate", "It has stopped, because \(obstacle.text).")
+                }
                 let start = stopped.isWindingDown ? "It cannot finish winding down" : "It has stopped before a new step"
                 return ("indeterminate", "\(start), because \(obstacle.text): \(lastError(record)).")
             }

@@ -96,10 +96,11 @@ package struct JobView {
     }
 
     /// - Parameter resultMax: the most characters of its result.
-    static func line(ofStep step: RawJSON, resultMax: Int) -> PrintableText {
+    package static func line(ofStep step: RawJSON, resultMax: Int) -> PrintableText {
         func field(_ name: String) -> String { step[name]?.plain ?? "" }
         let target = (step["child"] ?? step["signal"]).map { $0.plain == field("name") ? "" : " (\($0.plain))" } ?? ""
-        let end = step["finished_at"].map { " at \($0.plain)" } ?? step["until"].map { " until \($0.plain)" } ?? ""
+        let until = ["withdrawn", "skipped"].contains(field("state")) ? nil : step["until"]
+        let end = step["finished_at"].map { " at \($0.plain)" } ?? until.map { " until \($0.plain)" } ?? ""
         let outcome: String? = StepRecord.outcome(ofGroup: step)
         let isEmptyUndo = StepUndo.step(undoneBy: field("name")) != nil && step["output"]?.text == "null"
         let result: String = outcome != nil || isEmptyUndo ? "" : value("output", of: step, max: resultMax)

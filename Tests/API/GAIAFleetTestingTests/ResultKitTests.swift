@@ -112,7 +112,45 @@ struct ResultKitTests {
             if context.attempt < 3 { throw JobFailure(.transient, code: "busy", message: "later") }
             return "too late"
         }.run(Survey(), options: JobOptions(deadline: .minutes(90)))
-        #expect(run.failure?.code == "deadline" && run.logs.count == 2 && run.skippedTime <= .minutes(90))
+        #expect(run.failure?.code == "deadline" && run.logs.count == 2 && run.skippedTime == .minutes(90))
+    }
+
+    @Test("A wait that the deadline ends skips exactly the time until the deadline")
+    func deadlineInWait() async throws {
+        let run = try await Self.runner { context in
+            try await context.sleep("first", for: .hours(1))
+            try await context.sleep("second", for: .hours(9))
+            return "too late"
+        }.run(Survey(), options: JobOptions(deadline: .hours(5)))
+        #expect(run.failure?.code == "deadline" && run.skippedTime == .hours(5))
+    }
+
+    @Test("A replay does not move the progress backwards")
+    func progressInReplay() async throws {
+        let run = try await Self.runner { context in
+            context.progress(0.1)
+            try await context.step("work") { context.progress(0.8) }
+            try await context.sleep("pause", for: .hours(1))
+            context.progress(0.9)
+            return "done"
+        }.run(Survey())
+        #expect(run.progress.map(\.fraction) == [0.1, 0.8, 0.9])
+    }
+
+    @Test("The error for a result that does not decode names the protocol for defaults, and advises no repeat")
+    func undecodableAdvice() {
+        let text = StepError.undecodable(step: "charge", reason: "'fee' is missing").description
+        #expect(text.contains("DecodableWithDefaults") && !text.contains("--repeat"))
+    }
+
+    @Test("The error of a cancelled job says 'cancelled' once")
+    func cancelledOnce() async throws {
+        let run = try await Self.runner { context in
+            try await context.sleep("pause", for: .hours(2))
+            return "done"
+        }.run(Survey(), script: [.cancel(during: "pause")])
+        let text = #expect(throws: FleetClientError.self) { try run.value }?.description ?? ""
+        #expect(text.contains(" is cancelled: ") && !text.contains("cancelled: cancelled:"))
     }
 
     @Test("A handler without steps is interrupted by a cancellation or a deadline", arguments: [true, false])

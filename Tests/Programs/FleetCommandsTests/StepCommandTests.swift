@@ -1,3 +1,4 @@
+import FleetCommands
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -43,6 +44,12 @@ struct StepCommandTests {
             try await store.playAttempt("own", ["send": .result("1")], then: .discard(failure))
             try await gaia("job explain own", saying: "gaia job retry test/own")
         }
+    }
+
+    @Test("A wait shows its limit only while the job waits for it", arguments: ["waiting", "withdrawn"])
+    func limitOfWait(state: String) throws {
+        let step = try RawJSON(#"{"name": "reviewed", "kind": "signal", "state": "\#(state)", "until": "2030-01-01"}"#)
+        #expect("\(JobView.line(ofStep: step, resultMax: 100))".contains("until 2030") == (state == "waiting"))
     }
 
     @Test("An operator sees, resolves, retries and wakes jobs with steps", .long, arguments: [false, true])

@@ -115,3 +115,15 @@ def test_a_scheduled_job_knows_its_tick(key: str, tick: datetime | None) -> None
 
     testing.run(Fleet().job("a.report.v1")(report), {}, key=key)
     assert ticks == [tick]
+
+
+@pytest.mark.parametrize("goes_on", [True, False])
+def test_a_replay_does_not_move_the_progress_backwards(goes_on: bool) -> None:
+    def work(params: dict[str, Any], job: PlainJob) -> None:
+        job.progress(0.1)
+        job.step("work", lambda: job.progress(0.8))
+        job.sleep("pause", timedelta(hours=1))
+        if goes_on:
+            job.progress(0.9)
+
+    assert testing.run(Fleet().job("a.work.v1")(work), {}).progress["fraction"] == (0.9 if goes_on else 0.8)

@@ -33,6 +33,8 @@ package final class AttemptSteps: Sendable {
         var hasAwaitedUndos = (cancellation: false, failure: false)
         /// How often a failure has waited in vain for other tasks to reach their guarded steps.
         var vainWaits = 0
+        /// The handler has reached its last recorded step, or a new one.
+        var hasCaughtUp = false
         var hasWritten = false
         var stepEndedAt: ContinuousClock.Instant?
     }
@@ -42,9 +44,16 @@ package final class AttemptSteps: Sendable {
         let rows: [[UInt8]: RecordedStep]
         /// A step with a nested step has begun before, even if it has no row.
         private let nested: [ExactText: [String]]
+        /// The number of the last step or wait that a replay is expected to reach.
+        let lastNumber: Int
 
         init(_ rows: [[UInt8]: RecordedStep]) {
             self.rows = rows
+            lastNumber = rows.values.reduce(0) { last, row in
+                let isGone = row.isSkipped || row.answer == .skipped || row.answer == .withdrawn
+                let isGroup = row.kind == .all || row.kind == .first
+                return isGone || isGroup || row.within != nil ? last : max(last, row.number)
+            }
             nested = rows.reduce(into: [:]) { nested, row in
                 guard let outer = row.value.within else { return }
                 nested[ExactText(outer), default: []].append(String(decoding: row.key, as: UTF8.self))
@@ -241,6 +250,12 @@ package final class AttemptSteps: Sendable {
 
     /// Whether the ledger may have a step of this attempt.
     package var hasWritten: Bool { read(\.hasWritten) }
+
+    /// Whether an earlier attempt has been here and gone further: the code is outside of steps, and recorded ones lie ahead.
+    var isReplaying: Bool {
+        guard hasSteps, place.body == nil else { return false }
+        return isWindingDown || !read(\.hasCaughtUp)
+    }
 
     /// Whether the attempt has ended so that the job can continue later.
     var isSuspended: Bool { read { $0.attempt.ending.map { $0.rank != .refusal } ?? false } }

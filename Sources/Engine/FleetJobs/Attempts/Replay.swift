@@ -51,6 +51,8 @@ extension AttemptSteps {
         try update { state in
             if isWindingDown, state.missedUndos.isEmpty { throw cancellation }
             guard state.attempt.take(visit.name, for: place.branch) else { throw StepError.repeated(step: visit.name) }
+            let isLast = (visit.row?.number ?? Int.max) >= record.lastNumber
+            if isLast, kind != .all, kind != .first { state.hasCaughtUp = true }
             if let reason = state.started[visit.name] {
                 throw StepError.indeterminate(step: visit.name, reason: reason)
             }

@@ -140,10 +140,14 @@ public struct JobContext: Sendable {
     /// Reports progress. You can call this as often as you like: about once a second, the latest report is stored in the ledger
     /// and published as an event. The last one is stored when the attempt ends, also in a wait. It can be lost if the worker dies.
     ///
+    /// While a handler replays its recorded steps, its reports are left out, because they would move the progress backwards.
+    ///
     /// - Parameters:
     ///   - fraction: from 0 to 1; other values are clamped.
     ///   - note: a text for people, cut to 200 characters.
-    public func progress(_ fraction: Double, _ note: String? = nil) { report(JobProgress(fraction, note)) }
+    public func progress(_ fraction: Double, _ note: String? = nil) {
+        if steps?.isReplaying != true { report(JobProgress(fraction, note)) }
+    }
 
     /// Writes to the job's log, which its page and `gaia job logs` show. Pass it to the libraries that the handler calls.
     ///

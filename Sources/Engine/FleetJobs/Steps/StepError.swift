@@ -69,8 +69,8 @@ public enum StepError: Error, Sendable, Equatable, CustomStringConvertible {
             "the step '\(step)' was used twice in one attempt; give each step its own name, in a loop for example with the index"
         case .undecodable(let step, let reason):
             "the recorded result of the step '\(step)' cannot be decoded: \(reason.prefix(1_000)); deploy a handler that accepts "
-                + "it, or retry the job with --repeat and this step, which drops a signal and runs any other step again; "
-                + "'gaia job explain' says what fits"
+                + "it: make a new member optional, or give it a value in 'defaults', which works only if its type declares the "
+                + "conformance to DecodableWithDefaults; 'gaia job explain' says how to go on"
         case .unstorable(let step, let reason):
             "the step '\(step)' is done, but its result was not stored: \(reason); it does not run again unless you name it "
                 + "in a retry; 'gaia job explain' says how to go on"

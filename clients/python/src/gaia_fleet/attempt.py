@@ -147,6 +147,13 @@ class Attempt:
         return self._record
 
     @property
+    def is_replaying(self) -> bool:
+        """Whether an earlier attempt has gone further: the code is outside of steps, and recorded ones lie ahead."""
+        if not self.claim["steps"] or (self.steps and self.steps.branches.here().step is not None):
+            return False
+        return self.claim.get("undo_reason") is not None or not self.record.has_caught_up
+
+    @property
     def tasks(self) -> WeakSet[Any]:
         """Those that the handler has started outside branches and steps."""
         if self._tasks is None:
@@ -340,6 +347,8 @@ class JobFacts:
         if not isinstance(note, str | None):  # It shares a request with the progress of other jobs.
             raise TypeError(f"the note must be a str, but is {type(note).__name__}")
         self.check()
+        if self._attempt.is_replaying:  # The report would move the progress backwards.
+            return
         self._attempt.progress = {"fraction": None if fraction is None else float(fraction), "note": note and note[:2000]}
 
 

@@ -18,6 +18,12 @@ def has_ended(step: Step | None) -> bool:
     return step is not None and step["state"] in _ENDS
 
 
+def _is_replayed(step: Step) -> bool:
+    """Whether a replay is expected to reach this step or wait."""
+    is_gone = step.get("skipped") or step["state"] in ("skipped", "withdrawn")
+    return not (is_gone or step.get("within") or step.get("kind") in ("all", "first"))
+
+
 @dataclass(frozen=True)
 class Registration:
     """An undo that the replay has found, with the result of its step."""
@@ -36,6 +42,8 @@ class Record:
         self.early_keys: set[str] = set()  # The handler has asked for the idempotency keys of these names.
         self.flaws: list[StepError] = []  # What does not fit the record. The handler can catch them, but a test must know.
         self.has_passed_insertion = False  # A step that a deploy has inserted comes first, so recorded ones can follow it.
+        self.has_caught_up = False  # The handler has reached its last recorded step, or a new one.
+        self._last_number = max((step.get("number", 0) for step in steps.values() if _is_replayed(step)), default=0)
         self._nested: dict[str, list[str]] = {}
         self._users: dict[str, set[str]] = {}  # For each name, all names of the step that has taken it.
         for name, step in steps.items():
@@ -94,6 +102,8 @@ class Record:
             advice = f"write job.step_key('{name}', formerly='{formerly}'), or ask for the key inside the body"
             raise self.flaw("step.invalid", f"the step '{name}' must keep the idempotency key of '{formerly}'; {advice}")
         self.unreached.discard(recorded)
+        if kind not in ("all", "first") and (step is None or step.get("number", 0) >= self._last_number):
+            self.has_caught_up = True
         return recorded, step
 
     def release(self, name: str) -> None:
