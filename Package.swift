@@ -212,15 +212,14 @@ let package = Package(
     name: "gaia-fleet",
     // For jobs, clients, workers and the test kit. The programs and the built-in subsystems need Linux.
     platforms: [.macOS(.v15)],
+    // Do not list the programs here. After `swift run` or `swift build --product` in a user's package, SwiftPM keeps a plan in which
+    // the next `swift build` also builds each executable and dynamic product of the dependencies, whatever their traits. In this
+    // package itself, each executable target is a product anyway.
     products: [
-        .executable(name: "gaia", targets: ["gaia"]),
-        .executable(name: "gaia-lab", targets: ["gaia-lab"]),
         // For Benchmarks/Package.swift. Other packages cannot use it, because its declarations are not public.
         .library(
             name: "Internals",
             targets: ["AllFeatures", "FleetCommands", "FleetLab", "FleetChaos", "LabTestKit", "LoadGenerators"]),
-        // `gaia-lab chaos` preloads it into workers to set their clocks wrong.
-        .library(name: "ClockShift", type: .dynamic, targets: ["CClockShift"]),
         .library(name: "GAIAFleet", targets: ["GAIAFleet"]),
         .library(name: "GAIAFleetJobs", targets: ["GAIAFleetJobs"]),
         .library(name: "GAIAFleetClient", targets: ["GAIAFleetClient"]),
@@ -259,7 +258,6 @@ let package = Package(
         // They are targets of their own, because the compiler stops at a missing module before it reports an `#error`.
         traits.library("MonitoringTrait"),
         traits.library("SubsystemsTrait"),
-        traits.library("ProgramsTrait"),
 
         // MARK: Text: plain Swift that both drivers and handlers use.
 
@@ -550,7 +548,7 @@ let package = Package(
             "FleetHost",
             process + hummingbird + [
                 "FleetConfiguration", "FleetDispatcher", "FleetHTTP", "FleetMCP", "FleetObservability", "FleetPages",
-                "FleetProfiler", "FleetStatus", "FleetWeb", "FleetWorker", "ProgramsTrait", arguments,
+                "FleetProfiler", "FleetStatus", "FleetWeb", "FleetWorker", arguments,
             ]),
         host.library(
             "FleetOperations",
@@ -667,6 +665,12 @@ let package = Package(
         usersService("rolling-service", at: "Tests/Support/RollingService"),
     ] + featureTargets
 )
+
+// `gaia-lab chaos` preloads it into workers to set their clocks wrong. A dynamic library must be listed, so a user's build may
+// compile its one C file (see `products`). It must therefore need no trait and no library.
+#if os(Linux)
+package.products.append(.library(name: "ClockShift", type: .dynamic, targets: ["CClockShift"]))
+#endif
 
 // A debug build optimizes only the loop that reads JSON. The targets that the simulation runs take four times as long to compile
 // with optimization, which pays off only for many thousands of worlds.

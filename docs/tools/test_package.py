@@ -52,6 +52,11 @@ class User:
     def fetched(self) -> set[str]:
         return {folder.name.rpartition("-")[0].lower() for folder in (self.folder / ".build/repositories").iterdir()}
 
+    def planned(self) -> set[str]:
+        """What `swift build` and `swift build --build-tests` would make with the plan that SwiftPM has kept."""
+        goals = re.findall(r'^  "(?:main|test)": (.*)', (self.folder / ".build/debug.yaml").read_text(), re.MULTILINE)
+        return {re.sub(r"-(x86_64|aarch64)-.*", "", node[1:]) for goal in goals for node in json.loads(goal)}
+
     def compiled(self) -> set[str]:
         return {file.stem for file in self.folder.glob(".build/debug/Modules/*.swiftmodule")}
 
@@ -96,9 +101,22 @@ def test_the_only_error_names_a_missing_trait(user: User, trait: str) -> None:
 
 
 @pytest.mark.long
-def test_a_worker_builds_without_traits_and_with_whole_modules(user: User) -> None:
+@pytest.mark.parametrize("traits", [[], ["Monitoring"]], ids=str)
+def test_the_plan_for_one_product_has_none_of_our_programs(user: User, traits: list[str]) -> None:
+    user.copy_worker(traits)
+    # SwiftPM makes the same plan for any product, also for `swift run hello`. This one is the quickest to build.
+    user.swift("build", "--product", "ClockShift")
+    assert user.planned() == {"hello", "ClockShift"}
+
+
+@pytest.mark.long
+def test_a_worker_builds_without_traits_in_any_order_and_with_whole_modules(user: User) -> None:
     user.copy_worker(traits=[])
-    user.swift("build")
+    user.swift("build", "--product", "hello")
+    needed = user.compiled()
+    for options in ([], ["--build-tests"], ["--product", "hello"], []):
+        user.swift("build", *options)
+    assert user.compiled() == needed
     commands = json.loads((user.folder / ".build/debug/description.json").read_text())["swiftCommands"].values()
     whole = {one["moduleName"] for one in commands if "-whole-module-optimization" in one["otherArguments"]}
     assert "FleetStore" in whole
