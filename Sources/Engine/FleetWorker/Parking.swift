@@ -31,7 +31,7 @@ extension Worker {
             let arrival = try? Arrival(
                 delivery, definitions: [subsystem: .anyPayload(of: subsystem)], metrics: Self.unreported,
                 payloadBytesMax: configuration.payloadBytesMax, isForOtherWorker: true),
-            try await parkingLimit(of: arrival.job.type, payload: delivery.body) != nil
+            try await parkingLimit(of: arrival.job.type, key: arrival.identity.key, payload: delivery.body) != nil
         else { return .refused(try await refuse(refusal)) }
         counters.count(.parked)
         if let leftOut = parkingLines.withLock({ $0.take(at: .now) }) {
@@ -48,7 +48,8 @@ extension Worker {
         publication.taken = taken
         if configuration.park > .zero, refusal.rejection.reason == .invalidParameters,
             let type = definitions[refusal.delivery.routingKey]?.type,
-            let (limit, isOrphaned) = try await parkingLimit(of: type, payload: refusal.delivery.body)
+            let (limit, isOrphaned) = try await parkingLimit(
+                of: type, key: taken.identity.key, payload: refusal.delivery.body)
         {
             let age = min(refusal.age, parkingTime(of: type))
             if age < limit {
@@ -91,7 +92,9 @@ extension Worker {
     /// How long a job with the payload of another release can be parked. Nil if the ledger shows that no release can run it.
     ///
     /// - Returns: also whether that release has no live worker, so that somebody must act.
-    private func parkingLimit(of type: JobType, payload: [UInt8]) async throws -> (limit: Duration, isOrphaned: Bool)? {
+    private func parkingLimit(of type: JobType, key: String, payload: [UInt8]) async throws -> (
+        limit: Duration, isOrphaned: Bool
+    )? {
         let own = definitions[type.name]
         let others = try await store.otherHandlers(of: type, than: own, release: configuration.release)
         // A live worker that can run the job will get it, but it may be busy, or be one among many.
@@ -102,8 +105,22 @@ extension Worker {
         func admits(_ schema: String) -> Bool { PayloadValidator(schema).flaw(in: value) == nil }
         let fitting = others.filter { admits($0.schema) }
         let ownSchema = JobTypeRecord(own).schema
-        // If the worker's own schema allows the payload too, the other release may reject it for the same reason.
-        if admits(ownSchema) { return fitting.isEmpty ? nil : (configuration.park, false) }
+        if admits(ownSchema) {
+            // A schema does not show each change, such as a new member in a case of an enum. So the job's past decides.
+            if let owner = state.withLock({ $0.core?.lease.epoch }) {
+                let payloads = [value.text, String(decoding: payload, as: UTF8.self)]
+                let origin = try await store.origin(ofJob: key, of: type, payloads: payloads, seenBy: owner)
+                if origin.isEarlier {
+                    // A live worker of another release gets some time to take the job, but it may be unable to decode it too.
+                    let isAwaited = fitting.contains { $0.isLive } && parkingTime(of: type) < configuration.park
+                    return (untilTaken, !isAwaited)
+                }
+                // The older worker may run other code. If it does not, it discards the job as soon as it picks it.
+                if origin.hasOlderWorker { return (configuration.park, false) }
+            }
+            // The other release may reject the payload for the same reason.
+            return fitting.isEmpty ? nil : (configuration.park, false)
+        }
         if fitting.contains(where: { $0.isLive }) { return (untilTaken, false) }
         // The job was valid for a release that is gone. Only the deploy has made it invalid, so it waits for a correction.
         let history = try await store.schemaHistory(of: [type])[type.name] ?? []

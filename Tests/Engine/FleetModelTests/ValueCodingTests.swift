@@ -204,7 +204,7 @@ struct SchemaInferenceTests {
         }
         #expect(member(Color.self) == .string(values: ["red", "green", "blue"]))
         #expect(member(Only.self) == .string(values: ["one"]))
-        #expect(member(Level.self) == .integer())
+        #expect(member(Level.self) == JSONSchema.integer().setting("enum", .array([.number(10), .number(20)])))
         #expect(member(Tolerant.self) == .string())
         #expect(member(Bare.self) == JSONSchema(type: "object", nil))
         #expect(member(Sum.self) == JSONSchema(type: "object", nil))

@@ -40,6 +40,14 @@ private struct Smaller: JobParameters {
     var count: Int8
 }
 
+/// Its schema is that of ``First``, so only a payload shows the change.
+private struct Hidden: JobParameters {
+    static let type = First.type
+    static let definition = JobDefinition(Hidden.self) { (_: Hidden, _: JobContext) async throws -> Void in }
+
+    var count: Int8
+}
+
 @Suite("A deploy that changes a type", .timeLimit(.minutes(30)))
 struct ChangedTypeTests {
     private func send(count: Int, key: String, to fleet: TestFleet) async throws {
@@ -121,6 +129,33 @@ struct ChangedTypeTests {
             try await fleet.addWorker([First.definition]).stop()
             #expect(try await fleet.store.forget(type: First.type.name))
             try await fleet.addWorker([Careless.definition])
+        }
+    }
+
+    @Test(
+        "After a change that no schema shows, a job from before it is parked, and a new one is refused at once", .long)
+    func hiddenChange() async throws {
+        try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
+            func enqueue(_ key: String) async throws {
+                try await fleet.store.pool.script(
+                    #"select gaia.enqueue('test.order.v1', '{"count": 1000}', '\#(key)')"#)
+            }
+            try await fleet.addWorker([First.definition]).stop()
+            try await enqueue("old")
+            let worker = try await fleet.addWorker([Hidden.definition]) { $0.park = .seconds(1) }
+            try await eventually("it to be parked beyond worker.park_s") { worker.counters[.parked] >= 5 }
+            try await eventually("the alarm") { () async throws -> Bool in
+                let run = try await Program.run(
+                    try Program.gaia, ["status", "--quick", "--json"], environment: fleet.place.environment)
+                return run.output.contains("no worker can decode them, such as old")
+            }
+            try await enqueue("new")
+            #expect(try await fleet.mailbox.result(of: "new").errorCode == "invalid-parameters")
+            try await worker.stop()
+
+            try await fleet.addWorker([First.definition])
+            let result = try await fleet.mailbox.result(of: "old")
+            #expect(result.outcome == "succeeded" && result.attempt == 1)
         }
     }
 

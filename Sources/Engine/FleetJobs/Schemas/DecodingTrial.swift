@@ -18,6 +18,8 @@ final class DecodingTrial {
     private let variant: Int
     /// The value of each string.
     private let text: String
+    /// The value of each integer, if it is not left to the variant.
+    private let number: Int?
     /// Reading this part fails.
     private let wrong: Part?
 
@@ -36,13 +38,19 @@ final class DecodingTrial {
     /// The members of which it has asked whether they are null.
     private var nullable: Set<String> = []
     private var hasListedKeys = false
+    private var nestings = 0
 
-    init(inference: SchemaInference, variant: Int, text: String, wrong: Part?) {
-        (self.inference, self.variant, self.text, self.wrong) = (inference, variant, text, wrong)
+    /// A type can recurse through nested containers. From this depth on they are empty, so that it comes to an end with a value.
+    private static let emptyDepth = 4
+    /// For a type that goes on anyway.
+    private static let depthMax = 16, nestingsMax = 2_000
+
+    init(inference: SchemaInference, variant: Int, text: String, number: Int?, wrong: Part?) {
+        (self.inference, self.variant, self.text, self.number, self.wrong) = (inference, variant, text, number, wrong)
     }
 
     func decode(_ type: any Decodable.Type) {
-        do { value = try type.init(from: Source(trial: self, isNested: false)) } catch {
+        do { value = try type.init(from: Source(trial: self, depth: 0)) } catch {
             // A type can refuse made-up data. What it has read until then still counts.
             if case DecodingError.dataCorrupted(let context) = error {
                 isRefusedByStandardLibrary = context.debugDescription.hasPrefix(
@@ -105,6 +113,9 @@ final class DecodingTrial {
             try note(Read(part: part, schema: schema, type: type))
         }
         if type == String.self, let text = text as? Value { return text }
+        if let number, let value = (type as? any FixedWidthInteger.Type)?.init(exactly: number) as? Value {
+            return value
+        }
         choices = max(choices, found.values.count)
         guard !found.values.isEmpty, let value = found.values[variant % found.values.count] as? Value else {
             throw DecodingError.dataCorrupted(.init(codingPath: [], debugDescription: "there is no made-up \(type)"))
@@ -112,10 +123,19 @@ final class DecodingTrial {
         return value
     }
 
+    private func source(below depth: Int) throws -> Source {
+        nestings += 1
+        guard depth < Self.depthMax, nestings <= Self.nestingsMax else {
+            throw DecodingError.dataCorrupted(.init(codingPath: [], debugDescription: "the made-up data has ended"))
+        }
+        return Source(trial: self, depth: depth + 1)
+    }
+
     private struct Source: Decoder, SingleValueDecodingContainer {
         let trial: DecodingTrial
-        let isNested: Bool
+        let depth: Int
 
+        var isNested: Bool { depth > 0 }
         var codingPath: [any CodingKey] { [] }
         var userInfo: [CodingUserInfoKey: Any] { [:] }
 
@@ -132,7 +152,7 @@ final class DecodingTrial {
 
         func unkeyedContainer() throws -> any UnkeyedDecodingContainer {
             if !isNested { try trial.note(Read(part: .whole, schema: .array(of: .any()))) }
-            return Elements(trial: trial)
+            return Elements(trial: trial, depth: depth)
         }
 
         func container<Key: CodingKey>(keyedBy _: Key.Type) throws -> KeyedDecodingContainer<Key> {
@@ -140,14 +160,15 @@ final class DecodingTrial {
                 trial.isKeyed = true
                 try trial.note(Read(part: .whole, schema: JSONSchema(type: "object", nil)))
             }
-            return KeyedDecodingContainer(Members(trial: trial, isNested: isNested))
+            return KeyedDecodingContainer(Members(trial: trial, depth: depth))
         }
     }
 
     private struct Members<Key: CodingKey>: KeyedDecodingContainerProtocol {
         let trial: DecodingTrial
-        let isNested: Bool
+        let depth: Int
 
+        var isNested: Bool { depth > 0 }
         var codingPath: [any CodingKey] { [] }
 
         /// An enum with associated values wants exactly one key: the name of a case.
@@ -155,12 +176,12 @@ final class DecodingTrial {
             if !isNested { trial.hasListedKeys = true }
             let keys = PlainEnum.cases(of: Key.self)
             trial.choices = max(trial.choices, keys.count)
-            return keys.isEmpty ? [] : [keys[trial.variant % keys.count]]
+            return keys.isEmpty || depth >= DecodingTrial.emptyDepth ? [] : [keys[trial.variant % keys.count]]
         }
 
         func contains(_ key: Key) -> Bool {
             if !isNested { trial.optional.insert(key.stringValue) }
-            return trial.variant > 0
+            return trial.variant > 0 && depth < DecodingTrial.emptyDepth
         }
 
         func decodeNil(forKey key: Key) -> Bool {
@@ -181,7 +202,7 @@ final class DecodingTrial {
 
         private func nested(_ name: String) throws -> Source {
             if !isNested { try trial.note(Read(part: .member(name), schema: .any())) }
-            return Source(trial: trial, isNested: true)
+            return try trial.source(below: depth)
         }
 
         func nestedContainer<Inner>(keyedBy keys: Inner.Type, forKey key: Key) throws -> KeyedDecodingContainer<Inner> {
@@ -197,11 +218,12 @@ final class DecodingTrial {
     /// A type that loops over it gets two elements, which a range needs. A type that reads a fixed number of elements gets them all.
     private struct Elements: UnkeyedDecodingContainer {
         let trial: DecodingTrial
+        let depth: Int
         var currentIndex = 0
 
         var codingPath: [any CodingKey] { [] }
         var count: Int? { nil }
-        var isAtEnd: Bool { currentIndex >= 2 }
+        var isAtEnd: Bool { currentIndex >= 2 || depth >= DecodingTrial.emptyDepth }
 
         private mutating func next() throws -> Source {
             currentIndex += 1
@@ -209,7 +231,7 @@ final class DecodingTrial {
             guard currentIndex <= 64 else {
                 throw DecodingError.dataCorrupted(.init(codingPath: [], debugDescription: "the list has ended"))
             }
-            return Source(trial: trial, isNested: true)
+            return try trial.source(below: depth)
         }
 
         mutating func decodeNil() throws -> Bool { try next().decodeNil() }

@@ -45,7 +45,10 @@ package enum SchemaFit {
     private static func json(_ document: String) -> JSONValue { (try? JSONValue(Array(document.utf8))) ?? .null }
 
     private static func losses(from old: JSONValue?, to new: JSONValue?, at path: String) -> [String] {
-        guard let old, let new, let before = old["type"]?.string, let after = new["type"]?.string else { return [] }
+        func type(of schema: JSONValue) -> String? {
+            schema["type"] == .array([.string("object"), .string("null")]) ? "object" : schema["type"]?.string
+        }
+        guard let old, let new, let before = type(of: old), let after = type(of: new) else { return [] }
         let name = path.isEmpty ? "the payload" : "'\(path)'"
         guard before == after || (before, after) == ("integer", "number") else {
             return ["\(name) was of type \(before), and is of type \(after) now"]

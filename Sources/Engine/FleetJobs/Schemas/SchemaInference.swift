@@ -18,6 +18,8 @@ extension JSONSchema {
     /// schema allows any value: in a type that contains itself, in an enum with associated values, or in a member with several forms.
     ///
     /// An `init(from:)` may trap on such data, for example with `!`. The process goes on, and that type allows any value.
+    /// But nothing that it holds at that moment is released. A lock stays locked, so the next decoding that needs it hangs. A trap
+    /// inside `DispatchQueue.sync` ends the process. In such a type, throw an error instead, or write the schema yourself.
     ///
     /// Write the schema yourself if you want limits and descriptions in it. Also do so if your own `init(from:)` leaves a member out
     /// only for one special value of another, because the made-up data will not have that value.
@@ -68,7 +70,8 @@ final class SchemaInference {
             TrapGuard.explain(
                 "\(culprit).init(from:) has trapped on made-up data while the schema of \(type) was inferred. The program goes on, "
                     + "and the schema allows any value there. Throw an error instead of using '!', 'try!' or a precondition, "
-                    + "because a bad payload would stop the worker.")
+                    + "because a bad payload would stop the worker. If it held a lock, that stays locked, and its next use hangs."
+            )
         }
     }
 
@@ -101,16 +104,23 @@ final class SchemaInference {
         case is Data.Type: Finding(schema: .string(), values: [Data([1])])
         case is URL.Type:
             Finding(schema: .string(format: "uri"), values: [URL(string: "https://example.com/") ?? URL(filePath: "/")])
+        // Its `init(from:)` traps on a path or a port that is not valid.
+        case is URLComponents.Type: Finding(schema: JSONSchema(type: "object", nil), values: [URLComponents()])
+        case is Calendar.Type:
+            Finding(schema: JSONSchema(type: "object", nil), values: [Calendar(identifier: .gregorian)])
+        case is DateComponents.Type: Finding(schema: JSONSchema(type: "object", nil), values: [DateComponents()])
         case is UUID.Type: Finding(schema: .string(format: "uuid"), values: [UUID()])
         case is RawJSON.Type: Finding(schema: .any(), values: [RawJSON(unchecked: "{}")])
         default: nil
         }
     }
 
-    private func trial(_ type: any Decodable.Type, variant: Int = 0, text: String, wrong: DecodingTrial.Part? = nil)
+    private func trial(
+        _ type: any Decodable.Type, variant: Int = 0, text: String, number: Int? = nil, wrong: DecodingTrial.Part? = nil
+    )
         -> DecodingTrial
     {
-        let trial = DecodingTrial(inference: self, variant: variant, text: text, wrong: wrong)
+        let trial = DecodingTrial(inference: self, variant: variant, text: text, number: number, wrong: wrong)
         trial.decode(type)
         return trial
     }
@@ -139,11 +149,28 @@ final class SchemaInference {
             // An `init(from:)` of the user can accept further spellings, such as the former name of a case.
             let isClosed = others.allSatisfy { trial(type, text: $0).isRefusedByStandardLibrary }
             if isClosed, names.allSatisfy({ trial(type, text: $0).value != nil }) { schema = .string(values: names) }
+        } else if schema == .integer(), let numbers = closedNumbers(of: type, cases: cases) {
+            schema.keywords["enum"] = .array(numbers.map { .number(Double($0)) })
         } else if trials[0].isKeyed, values.first.map({ Mirror(reflecting: $0).displayStyle }) != .enum {
             // Not for an enum, because each of its cases has other members.
             schema = object(type, trials, tolerates)
         }
         return Finding(schema: schema, values: values)
+    }
+
+    /// The raw values of an enum of integers. Nil if it may accept others too.
+    private func closedNumbers(of type: any Decodable.Type, cases: [any RawRepresentable]) -> [Int]? {
+        let numbers = cases.compactMap { ($0.rawValue as? any FixedWidthInteger).flatMap { Int32(exactly: $0) } }.map {
+            Int($0)
+        }
+        guard let first = cases.first, numbers.count == cases.count, Mirror(reflecting: first).displayStyle == .enum,
+            let raw = Swift.type(of: first.rawValue as Any) as? any FixedWidthInteger.Type
+        else { return nil }
+        let others = Set([0] + numbers.flatMap { [$0 - 1, $0 + 1] }).subtracting(numbers).filter {
+            raw.init(exactly: $0) != nil
+        }
+        let isClosed = others.allSatisfy { trial(type, text: "", number: $0).isRefusedByStandardLibrary }
+        return isClosed && numbers.allSatisfy { trial(type, text: "", number: $0).value != nil } ? numbers : nil
     }
 
     private func object(
@@ -241,9 +268,13 @@ extension Dictionary: Holder where Value: Decodable {
     }
 }
 
-/// As an element of a collection or in a property wrapper, where it can be null. ``JSONSchema`` has no keyword for that.
+/// As an element of a collection or in a property wrapper, where it can be null. Only an object is described, so that a deploy
+/// which adds a member to it is noticed.
 extension Optional: Holder {
-    fileprivate static func finding(using _: SchemaInference) -> SchemaInference.Finding {
-        .init(schema: .any(), values: [Self.none as Any])
+    fileprivate static func finding(using inference: SchemaInference) -> SchemaInference.Finding {
+        let wrapped = (Wrapped.self as? any Decodable.Type).map { inference.finding(of: $0).schema }
+        let object =
+            wrapped?.properties == nil ? nil : wrapped?.setting("type", .array([.string("object"), .string("null")]))
+        return .init(schema: object ?? .any(), values: [Self.none as Any])
     }
 }

@@ -13,6 +13,9 @@ import Glibc
 ///
 /// So the code runs on a thread of its own, and a trap ends only that thread. Its memory is not freed. The signal handlers exist only
 /// while such a thread runs, and a trap in any other thread ends the process as usual.
+///
+/// No `defer` of the code runs. So a lock that it holds stays locked, and Dispatch ends the process if the thread is inside a queue.
+/// Nothing can repair that from outside. A child process could, but a process with several threads cannot safely run Swift after `fork`.
 enum TrapGuard {
     private static let signals = [SIGILL, SIGTRAP, SIGABRT]
     private static let stackBytes = 8 << 20
@@ -92,7 +95,12 @@ enum TrapGuard {
     }
 
     private static func handle(_ number: Int32) {
-        if pthread_getspecific(mark) != nil { pthread_exit(nil) }
+        if pthread_getspecific(mark) != nil {
+            // Written here, because the process may not survive the end of the thread.
+            let line: StaticString = "An init(from:) has trapped on the made-up data of JSONSchema.inferred(from:).\n"
+            _ = write(STDERR_FILENO, line.utf8Start, line.utf8CodeUnitCount)
+            pthread_exit(nil)
+        }
         // The other thread repeats its instruction, and then reaches the handler of the program.
         sigaction(number, saved + Int(number), nil)
     }

@@ -7,6 +7,7 @@ package final class PayloadValidator: Sendable {
     private let lowest, highest: Double?
     private let lengthMax: Int?
     private let values: [String]?
+    private let numbers: [Double]?
     private let required: [String]
     private let properties: [String: PayloadValidator]
     /// For the elements of an array, or the other members of an object.
@@ -23,6 +24,7 @@ package final class PayloadValidator: Sendable {
         highest = words["maximum"].flatMap { Double($0.text) }
         lengthMax = words["maxLength"].flatMap { Int($0.text) }
         values = words["enum"]?.elements?.compactMap(\.string)
+        numbers = words["enum"]?.elements?.compactMap { Double($0.text) }
         required = words["required"]?.elements?.compactMap(\.string) ?? []
         properties = Dictionary((words["properties"]?.members ?? []).map { ($0.name, PayloadValidator($0.value)) }) {
             $1
@@ -44,7 +46,8 @@ package final class PayloadValidator: Sendable {
             }
             if let lowest, number < lowest { return "\(name) must be at least \(JSONValue.number(lowest).text())" }
             if let highest, number > highest { return "\(name) must be at most \(JSONValue.number(highest).text())" }
-            return nil
+            guard let numbers, !numbers.contains(number) else { return nil }
+            return "\(name) must be one of \(numbers.map { JSONValue.number($0).text() }.joined(separator: ", "))"
         case "string":
             guard value.text.utf8.first == UInt8(ascii: "\"") else { return mismatch }
             if let lengthMax, value.text.utf8.count > lengthMax, value.string?.count ?? 0 > lengthMax {

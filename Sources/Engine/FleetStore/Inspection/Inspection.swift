@@ -176,4 +176,17 @@ extension FleetStore {
     package func isInUse(_ type: JobType) async throws -> Bool {
         try await pool.execute(SQL.typeIsInUse(type: type.name))
     }
+
+    /// Where a stored job comes from, as seen by a worker that cannot decode it.
+    ///
+    /// - Parameter payloads: the spellings of its payload.
+    /// - Returns: whether other code can have accepted the job, and whether it was delayed and a worker that started earlier still runs.
+    package func origin(
+        ofJob key: String, of type: JobType, payloads: [String], seenBy owner: WorkerEpoch
+    ) async throws -> (isEarlier: Bool, hasOlderWorker: Bool) {
+        let query = SQL.jobOrigin(
+            worker: owner.worker, subsystem: type.subsystem, type: type.name, key: key, payloads: payloads)
+        guard let row = try await pool.execute(query) else { return (false, false) }
+        return (row.isEarlier, row.hasOlderWorker)
+    }
 }

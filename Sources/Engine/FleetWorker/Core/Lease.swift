@@ -28,7 +28,7 @@ package struct Lease: Sendable {
     private let length: Duration
     private var state = State.held
     /// The current epoch, or the last one.
-    private var epoch: WorkerEpoch
+    private(set) var epoch: WorkerEpoch
     /// When the last confirmed renewal was sent.
     package private(set) var renewedAt: ContinuousClock.Instant
     /// When to send the next request.
