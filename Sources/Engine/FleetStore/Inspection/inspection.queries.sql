@@ -455,7 +455,8 @@ order by job.finished_at, listed.subsystem, listed.key;
 -- that the code is the same. There is no row if the ledger has no open job with this key and payload.
 with others as materialized (
     select id, release, version, coalesce(gone_at, lease_until) as until, state = 'gone' or lease_until <= now() as is_gone
-    from gaia.worker where id <> @worker::int8 and mode = 'push' and @subsystem::text = any (subsystems) and types ->> @type::text is not null
+    from gaia.worker where id <> @worker::int8 and mode = 'push'
+      and @subsystem::text = any (subsystems) and types ->> @type::text is not null
 )
 select (job.claimed_at > coalesce(job.retried_at, '-infinity')
         -- The row of the earlier worker can be deleted before a long delay ends.
