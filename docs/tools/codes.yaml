@@ -51,7 +51,7 @@ jobs:
   workflow.unavailable: [transient, "The database did not answer, or the job in `before` does not exist yet."]
 
 rejections:
-  conflict: The key belongs to a job with another type or payload. Choose another key.
+  conflict: The key belongs to a job with another type or payload. Use a new key only if it is meant to be another job.
   crashes-workers: Workers died or hung in the type's `init(from:)` or `validate()` with this payload. Correct the payload or that code.
   expired: The `expiration` that the producer set passed before a worker got the message.
   invalid-json: The body is not JSON in UTF-8, nests deeper than 100 levels, or names a member twice. Or it is not a valid request.
@@ -91,7 +91,7 @@ problems:
   conflict: [409, The request is not possible in the current state.]
   incomplete: [409, The erasure is not complete. Send the request again.]
   job_ended: [409, "The job has ended, so it takes no signal. Retry a discarded job first."]
-  key_conflict: [409, The key belongs to another job or signal. Choose another key.]
+  key_conflict: [409, The key belongs to another job or signal. Use a new key only if it is meant to be another one.]
   late_request: [409, "A [request](http.md#repeating-a-request) that was sent later has arrived first, or this one is a day old. Nothing was changed."]
   request_in_progress: [503, A copy of this request is still in progress. Send it again soon.]
   request_id_reused: [409, The `Idempotency-Key` belongs to another request. Give each request its own.]

@@ -234,7 +234,7 @@ extension JobIdentity {
 extension RawJSON {
     /// - Parameter what: names the value in the error.
     package init(encoding value: some Encodable, as what: String) throws {
-        do { try self.init(PayloadCoding.encode(value)) } catch {
+        do { try self.init(PayloadCoding.payload(value)) } catch {
             throw FleetClientError.invalid("\(what) cannot be written as JSON: \(error.explanation)")
         }
     }

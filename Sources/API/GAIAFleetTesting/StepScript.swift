@@ -41,7 +41,7 @@ public struct ScriptEntry: Sendable {
     public static func signal<Payload: Encodable>(
         _ signal: JobSignal<Payload>, _ payload: Payload, after time: Duration = .zero
     ) throws -> ScriptEntry {
-        try entry(forSignal: signal.name, text: PayloadCoding.encode(payload), after: time)
+        try entry(forSignal: signal.name, text: PayloadCoding.payload(payload), after: time)
     }
 
     /// Sends a signal without a payload.

@@ -35,7 +35,7 @@ struct HTTPAPITests {
             #expect((again.status, again.json["status"]) == (200, .string("duplicate")), "\(again)")
             #expect(again.header("Location") == location)
             let other = try await fleet.post(workJSON("a", "other"))
-            #expect(other.isProblem(409, "choose another key"), "\(other)")
+            #expect(other.isProblem(409, "use a new key"), "\(other)")
             #expect(other.json["code"] == .string("key_conflict") && other.json["job"]?["key"] == .string("a"))
             #expect(recorder.runs.count == 1)
         }

@@ -10,6 +10,9 @@
 ///
 /// `= false` alone is not enough, because the `init(from:)` that Swift writes ignores it. An optional member needs no default.
 ///
+/// Never change a default. The payload of a job or a signal leaves out a member that equals it, so that a repeat by a newer release is
+/// still the same job.
+///
 /// ``JobParameters`` includes this protocol. Add it to the types of nested values, of the results of steps, of signals and of outputs.
 public protocol DecodableWithDefaults: Decodable {
     /// An object with a value for each member that can be missing, under its name in the JSON.
@@ -31,8 +34,8 @@ extension DecodableWithDefaults {
 
 /// Decodes a value, and takes the members that are missing from the defaults of their types, at any depth.
 ///
-/// It puts itself between the decoder and each type, because only there do we know which type asks for a member. That takes time, so
-/// ``PayloadCoding`` uses it only after it has missed a member.
+/// It puts itself between the decoder and each type, because only there do we know which type asks for a member. It cannot wait
+/// until a decoding fails, because an `init(from:)` can hide that with `try?`.
 struct Defaulted<Value: Decodable>: Decodable {
     let value: Value
 
@@ -40,15 +43,15 @@ struct Defaulted<Value: Decodable>: Decodable {
         if Value.self is any PlainValue.Type {
             value = try decoder.singleValueContainer().decode(Value.self)
         } else {
-            value = try Value(
-                from: DefaultingDecoder(base: decoder, owner: Value.self as? any DecodableWithDefaults.Type))
+            value = try Value(from: DefaultingDecoder(base: decoder, owner: Value.self))
         }
     }
 }
 
 private struct DefaultingDecoder: Decoder, SingleValueDecodingContainer {
     let base: any Decoder
-    var owner: (any DecodableWithDefaults.Type)?
+    /// The type that was given this decoder. It can pass it on.
+    var owner: (any Any.Type)?
 
     var codingPath: [any CodingKey] { base.codingPath }
     var userInfo: [CodingUserInfoKey: Any] { base.userInfo }
@@ -68,7 +71,9 @@ private struct DefaultingDecoder: Decoder, SingleValueDecodingContainer {
 
 private struct DefaultingMembers<Key: CodingKey>: KeyedDecodingContainerProtocol {
     let base: KeyedDecodingContainer<Key>
-    var owner: (any DecodableWithDefaults.Type)?
+    var owner: (any Any.Type)?
+    /// Defaults are for the members of a type, and not for those of a container inside it.
+    var isNested = false
 
     var codingPath: [any CodingKey] { base.codingPath }
     var allKeys: [Key] { base.allKeys }
@@ -77,17 +82,17 @@ private struct DefaultingMembers<Key: CodingKey>: KeyedDecodingContainerProtocol
     func decodeNil(forKey key: Key) throws -> Bool { try base.decodeNil(forKey: key) }
 
     func decode<Value: Decodable>(_ type: Value.Type, forKey key: Key) throws -> Value {
-        guard !base.contains(key), let owner,
-            let json = try owner.defaultMembers().first(where: { $0.name == key.stringValue })?.value
-        else { return try base.decode(Defaulted<Value>.self, forKey: key).value }
-        do { return try PayloadCoding.decode(default: json, as: type) } catch {
-            throw InvalidParameters(
-                "\(owner).defaults has a value for '\(key.stringValue)' that is not a valid \(type)")
+        if !isNested, !base.contains(key) {
+            let defaults = MemberDefaults.of(owner, keys: Key.self)
+            if let value = try defaults.value(of: key.stringValue, as: type) { return value }
         }
+        // The most common members take the short way.
+        if type == String.self || type == Int.self || type is any PlainValue.Type { return try base.decode(type, forKey: key) }
+        return try base.decode(Defaulted<Value>.self, forKey: key).value
     }
 
     func nestedContainer<Inner>(keyedBy keys: Inner.Type, forKey key: Key) throws -> KeyedDecodingContainer<Inner> {
-        KeyedDecodingContainer(DefaultingMembers<Inner>(base: try base.nestedContainer(keyedBy: keys, forKey: key)))
+        KeyedDecodingContainer(DefaultingMembers<Inner>(base: try base.nestedContainer(keyedBy: keys, forKey: key), isNested: true))
     }
     func nestedUnkeyedContainer(forKey key: Key) throws -> any UnkeyedDecodingContainer {
         DefaultingElements(base: try base.nestedUnkeyedContainer(forKey: key))
@@ -111,7 +116,7 @@ private struct DefaultingElements: UnkeyedDecodingContainer {
         try base.decode(Defaulted<Value>.self).value
     }
     mutating func nestedContainer<Inner>(keyedBy keys: Inner.Type) throws -> KeyedDecodingContainer<Inner> {
-        KeyedDecodingContainer(DefaultingMembers(base: try base.nestedContainer(keyedBy: keys)))
+        KeyedDecodingContainer(DefaultingMembers(base: try base.nestedContainer(keyedBy: keys), isNested: true))
     }
     mutating func nestedUnkeyedContainer() throws -> any UnkeyedDecodingContainer {
         DefaultingElements(base: try base.nestedUnkeyedContainer())

@@ -35,7 +35,16 @@ final class OrderingPass {
     private var listWriters: Set<ObjectIdentifier> = []
     private var isSecond = false
 
-    private init(snakeCase: Bool) { self.snakeCase = snakeCase }
+    /// Whether a member that equals its default is left out.
+    fileprivate let omitsDefaults: Bool
+    private var hasOmitted = false
+
+    /// How often a list is decoded to see whether its order changes. A set of two keeps its order about every second time.
+    private static let copiesMax = 64
+
+    private init(snakeCase: Bool, omitsDefaults: Bool = false) {
+        (self.snakeCase, self.omitsDefaults) = (snakeCase, omitsDefaults)
+    }
 
     /// The types of the documents that have had a list.
     private static let typesWithLists = Mutex<Set<ObjectIdentifier>>([])
@@ -48,11 +57,34 @@ final class OrderingPass {
             guard text.utf8.contains(UInt8(ascii: "[")) else { return text }
             typesWithLists.withLock { _ = $0.insert(type) }
         }
-        let pass = OrderingPass(snakeCase: snakeCase)
-        let text = try pass.text(of: value)
-        if pass.listWriters.isEmpty { return text }
-        pass.isSecond = true
-        return try pass.text(of: value)
+        return try OrderingPass(snakeCase: snakeCase).document(of: value)
+    }
+
+    /// The text without the members that equal their defaults, and whether there were any.
+    static func shortText(of value: some Encodable) throws -> (text: String, hasOmitted: Bool) {
+        let pass = OrderingPass(snakeCase: false, omitsDefaults: true)
+        return (try pass.document(of: value), pass.hasOmitted)
+    }
+
+    private func document(of value: some Encodable) throws -> String {
+        let first = try text(of: value)
+        if listWriters.isEmpty { return first }
+        isSecond = true
+        return try text(of: value)
+    }
+
+    /// Whether the member is left out, because it is written as its default is.
+    fileprivate func omits<Value: Encodable>(_ value: Value, default json: RawJSON?) -> Bool {
+        // The default is decoded first, because it can have another spelling, such as a set in another order.
+        // `try?`: a worker does not start with a default that is not valid, and says why.
+        guard let json, let type = Value.self as? any Decodable.Type,
+            let standard = try? PayloadCoding.decode(default: json, as: type) as? Value,
+            let text = try? PayloadCoding.encode(standard),
+            // `try?`: the error comes again when the member is written, and then it names the member.
+            let own = try? PayloadCoding.encode(value), ExactText(own) == ExactText(text)
+        else { return false }
+        hasOmitted = true
+        return true
     }
 
     fileprivate func text(of value: some Encodable) throws -> String {
@@ -61,16 +93,47 @@ final class OrderingPass {
 
     fileprivate func noteList(of type: any Any.Type) { listWriters.insert(ObjectIdentifier(type)) }
 
-    /// The stored property that is written exactly as the whole value is, if there is one. It can take the value's place.
+    /// The stored set or dictionary that the value writes as its own list, if that is certain. It can take the value's place.
+    ///
+    /// Equal texts are no proof: an array, such as `tags.sorted(by: >)`, can have the order of a set by chance. In doubt the order stays.
     fileprivate func wrappedValue<Value: Encodable>(of value: Value) throws -> (any Encodable)? {
         guard isSecond, listWriters.contains(ObjectIdentifier(Value.self)) else { return nil }
         let whole = try PayloadCoding.text(of: value, snakeCase: snakeCase)
+        let sources = sources(of: whole, in: value)
+        guard let set = sources.first as? any UnorderedCollection, set.count > 1,
+            sources.allSatisfy({ $0 is any UnorderedCollection }),
+            let type = type(of: value) as? any Decodable.Type, hasRandomOrder(type, whole)
+        else { return nil }
+        return sources.first
+    }
+
+    /// The innermost stored properties that are written as `text`.
+    private func sources(of text: String, in value: Any) -> [any Encodable] {
+        let mirrors = sequence(first: Mirror(reflecting: value)) { $0.superclassMirror }
         // Only collections and structs, because a class can refer back to its owner.
-        let properties = Mirror(reflecting: value).children.filter { !(type(of: $0.value) is AnyClass) }
-        // `try?`: a property that cannot be encoded is not the one that was written.
-        return properties.compactMap { $0.value as? any Encodable }.first {
-            (try? PayloadCoding.text(of: $0, snakeCase: snakeCase)) == whole
+        let properties = mirrors.flatMap(\.children).map(\.value).filter { !(type(of: $0) is AnyClass) }
+        return properties.compactMap { $0 as? any Encodable }.flatMap { property -> [any Encodable] in
+            // `try?`: a property that cannot be encoded is not the one that was written.
+            guard (try? PayloadCoding.text(of: property, snakeCase: snakeCase)) == text else { return [] }
+            let inner = property is any Collection ? [] : sources(of: text, in: property)
+            return inner.isEmpty ? [property] : inner
         }
+    }
+
+    /// Whether values that are decoded from the same text write their lists in different orders. Then the order has no meaning.
+    private func hasRandomOrder(_ type: any Decodable.Type, _ text: String) -> Bool {
+        // The order of a set depends on its address, so the copies stay alive.
+        var copies: [any Encodable] = []
+        var orders: Set<String> = []
+        while orders.count < 2, copies.count < Self.copiesMax {
+            guard
+                let copy = try? PayloadCoding.decode(type, from: Array(text.utf8), snakeCase: snakeCase) as? any Encodable,
+                let order = try? OrderingPass(snakeCase: snakeCase).text(of: copy)
+            else { return false }
+            copies.append(copy)
+            orders.insert(order)
+        }
+        return orders.count > 1
     }
 
     /// A list of these texts, sorted by their keys: numbers by their value, and all else by its bytes.
@@ -115,6 +178,12 @@ extension Dictionary: PlainValue where Key == String, Value: PlainValue {}
 private protocol OrderedCollection {
     func encode(to encoder: any Encoder, in pass: OrderingPass) throws
 }
+
+/// A collection whose order is chance.
+private protocol UnorderedCollection { var count: Int { get } }
+
+extension Set: UnorderedCollection {}
+extension Dictionary: UnorderedCollection {}
 
 extension Array: OrderedCollection where Element: Encodable {
     fileprivate func encode(to encoder: any Encoder, in pass: OrderingPass) throws {
@@ -164,7 +233,8 @@ private struct OrderingEncoder: Encoder, SingleValueEncodingContainer {
     var userInfo: [CodingUserInfoKey: Any] { base.userInfo }
 
     func container<Key: CodingKey>(keyedBy keys: Key.Type) -> KeyedEncodingContainer<Key> {
-        KeyedEncodingContainer(OrderingMembers(base: base.container(keyedBy: keys), pass: pass))
+        let defaults = pass.omitsDefaults ? MemberDefaults.of(owner, keys: keys).values : [:]
+        return KeyedEncodingContainer(OrderingMembers(base: base.container(keyedBy: keys), pass: pass, defaults: defaults))
     }
 
     func unkeyedContainer() -> any UnkeyedEncodingContainer {
@@ -185,18 +255,35 @@ private struct OrderingEncoder: Encoder, SingleValueEncodingContainer {
 private struct OrderingMembers<Key: CodingKey>: KeyedEncodingContainerProtocol {
     var base: KeyedEncodingContainer<Key>
     let pass: OrderingPass
+    /// A member with this value is left out.
+    var defaults: [String: RawJSON] = [:]
 
     var codingPath: [any CodingKey] { base.codingPath }
 
+    private func omits(_ value: some Encodable, _ key: Key) -> Bool {
+        !defaults.isEmpty && pass.omits(value, default: defaults[key.stringValue])
+    }
+
     // The most common members take the short way.
     mutating func encodeNil(forKey key: Key) throws { try base.encodeNil(forKey: key) }
-    mutating func encode(_ value: String, forKey key: Key) throws { try base.encode(value, forKey: key) }
-    mutating func encode(_ value: Bool, forKey key: Key) throws { try base.encode(value, forKey: key) }
-    mutating func encode(_ value: Int, forKey key: Key) throws { try base.encode(value, forKey: key) }
-    mutating func encode(_ value: Int64, forKey key: Key) throws { try base.encode(value, forKey: key) }
-    mutating func encode(_ value: Double, forKey key: Key) throws { try base.encode(value, forKey: key) }
+    mutating func encode(_ value: String, forKey key: Key) throws {
+        if !omits(value, key) { try base.encode(value, forKey: key) }
+    }
+    mutating func encode(_ value: Bool, forKey key: Key) throws {
+        if !omits(value, key) { try base.encode(value, forKey: key) }
+    }
+    mutating func encode(_ value: Int, forKey key: Key) throws {
+        if !omits(value, key) { try base.encode(value, forKey: key) }
+    }
+    mutating func encode(_ value: Int64, forKey key: Key) throws {
+        if !omits(value, key) { try base.encode(value, forKey: key) }
+    }
+    mutating func encode(_ value: Double, forKey key: Key) throws {
+        if !omits(value, key) { try base.encode(value, forKey: key) }
+    }
 
     mutating func encode<Value: Encodable>(_ value: Value, forKey key: Key) throws {
+        if omits(value, key) { return }
         if Value.self is any PlainValue.Type { return try base.encode(value, forKey: key) }
         try base.encode(FixedOrder(value: value, pass: pass), forKey: key)
     }

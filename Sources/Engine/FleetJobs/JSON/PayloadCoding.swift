@@ -19,6 +19,24 @@ package enum PayloadCoding {
         return try OrderingPass.text(of: value, snakeCase: snakeCase)
     }
 
+    /// Encodes the payload of a job or a signal. A member that equals its default is left out.
+    ///
+    /// The fleet recognises a repeat by its payload. So the release that adds a member must write the same text as the one before it.
+    package static func payload<Value: Encodable>(_ value: Value) throws -> String {
+        // Otherwise we do not know who reads it, or whether the reader has the defaults.
+        guard let type = Value.self as? any Decodable.Type else { return try encode(value) }
+        let (short, hasOmitted) = try OrderingPass.shortText(of: value)
+        guard hasOmitted else { return short }
+        // An `init(from:)` of the user can treat a missing member in its own way. Then the member stays.
+        let full = try encode(value)
+        func meaning(_ text: String) -> ExactText? {
+            guard let copy = try? decode(type, from: Array(text.utf8)) as? any Encodable else { return nil }
+            return (try? encode(copy)).map { ExactText($0) }
+        }
+        guard let read = meaning(short), read == ExactText(full) || read == meaning(full) else { return full }
+        return short
+    }
+
     /// Writes sets in any order, unless the value is a ``FixedOrder``.
     static func text(of value: some Encodable, snakeCase: Bool) throws -> String {
         let encoder = JSONEncoder()
@@ -36,7 +54,25 @@ package enum PayloadCoding {
         }
         let placeholders = RawJSONPlaceholders()
         encoder.userInfo[.rawJSON] = placeholders
-        return placeholders.fill(try encoder.encode(value))
+        let document = try encoder.encode(value)
+        guard !hasNaN(document) else {
+            throw EncodingError.invalidValue(
+                Decimal.nan, .init(codingPath: [], debugDescription: "it has a Decimal that is not a number (NaN)"))
+        }
+        return placeholders.fill(document)
+    }
+
+    /// The encoder refuses `Double.nan`, but writes `Decimal.nan` as `NaN`, which is not JSON.
+    private static func hasNaN(_ document: Data) -> Bool {
+        document.withUnsafeBytes { bytes in
+            var (isInString, isEscaped) = (false, false)
+            for byte in bytes {
+                if byte == UInt8(ascii: "N"), !isInString { return true }
+                if byte == UInt8(ascii: "\""), !isEscaped { isInString.toggle() }
+                isEscaped = !isEscaped && byte == UInt8(ascii: "\\")
+            }
+            return false
+        }
     }
 
     private static let decoder = makeDecoder(.useDefaultKeys)
@@ -64,10 +100,9 @@ package enum PayloadCoding {
         throws(InvalidParameters) -> Value
     {
         do {
-            let decoder = snakeCase ? snakeCaseDecoder : decoder
-            do { return try read(Value.self, from: payload, with: decoder) } catch DecodingError.keyNotFound {
-                return try read(Defaulted<Value>.self, from: payload, with: decoder).value
-            }
+            // Only our own types use snake case, and they have no defaults. `Defaulted` would convert the keys of their dictionaries.
+            if snakeCase { return try read(Value.self, from: payload, with: snakeCaseDecoder) }
+            return try read(Defaulted<Value>.self, from: payload, with: decoder).value
         } catch let error as DecodingError {
             let halves = UnpairedSurrogates(in: payload)
             guard let half = halves.first else { throw InvalidParameters(explain(error, snakeCase: snakeCase)) }

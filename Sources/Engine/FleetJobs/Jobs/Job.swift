@@ -95,7 +95,7 @@ public struct Job: Sendable, Equatable {
         subject: String? = nil
     ) throws {
         self.init(
-            type: Parameters.type, key: key, payload: Array(try PayloadCoding.encode(parameters).utf8),
+            type: Parameters.type, key: key, payload: Array(try PayloadCoding.payload(parameters).utf8),
             replyTo: replyTo, correlationID: correlationID, subject: subject)
         origin.parameters = Parameters.self
     }

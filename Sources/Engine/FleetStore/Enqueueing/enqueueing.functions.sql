@@ -225,7 +225,7 @@ begin
         return 'duplicate';
     end if;
     raise exception 'the key ''%'' belongs to another job of the subsystem %', key, the_subsystem
-        using errcode = 'unique_violation', hint = 'use another key for this job';
+        using errcode = 'unique_violation', hint = 'if this is meant to be another job, use a new key';
 end $$;
 
 -- Whether a new job can reuse this job's key. That is allowed if the job was discarded before any claim, so that it has done nothing, and

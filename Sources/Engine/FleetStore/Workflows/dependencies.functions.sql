@@ -224,7 +224,7 @@ begin
         end if;
     elsif not gaia.has_dependencies(the_subsystem, key, after) then
         raise exception 'the key ''%'' belongs to a job of the subsystem % that does not wait for these jobs', key, the_subsystem
-            using errcode = 'unique_violation', hint = 'use another key for this job';
+            using errcode = 'unique_violation', hint = 'if this is meant to be another job, use a new key';
     end if;
     return answer;
 end $$;

@@ -165,7 +165,7 @@ extension WorkerCore {
                 refuse(
                     arrival, .conflict,
                     "the key '\(arrival.job.key)' already belongs to another \(type) job, with a different type or payload. "
-                        + "This job was not run: publish it again with a new key")
+                        + "This job was not run. If it is meant to be another job, publish it again with a new key")
             case .needsFairMode:
                 let source = ". A priority can also come from the AMQP property 'priority'; for none, set it to 0"
                 refuse(arrival, .malformed, arrival.job.modeRefusal + (arrival.job.priority == 0 ? "" : source))

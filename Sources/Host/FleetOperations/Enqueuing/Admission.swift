@@ -209,7 +209,7 @@ extension EnqueueResult {
         let reason = message ?? status.rawValue
         var problem: Problem =
             switch status {
-            case .conflict: Problem(.conflict, "\(reason); choose another key")
+            case .conflict: Problem(.conflict, "\(reason); if this is meant to be another job, use a new key")
             case .invalid where ownCode != nil: Problem(.conflict, reason)
             case .failed: .unavailable("the job was not enqueued; send the same request again: \(reason)")
             case .unknown: .unavailable(reason)
