@@ -136,6 +136,18 @@ struct HandwrittenCodingTests {
         #expect(SchemaFit.losses(from: old, to: old).isEmpty)
     }
 
+    @Test("A schema must not require a member that a payload can leave out")
+    func requiredDefault() {
+        struct Strict: JobParameters {
+            static let type: JobType = "shop.strict.v1"
+            static let defaults: JSONLiteral = ["count": 1]
+            static let schema = JSONSchema.object(["count": .integer()], required: ["count"])
+            var count: Int
+        }
+        let definition = JobDefinition(Strict.self) { (_: Strict, _: JobContext) async throws -> Void in }
+        #expect(throws: UnfitType.self) { try definition.checkDefaults() }
+    }
+
     @Test("Decimal.nan cannot be stored, wherever it is")
     func notANumber() throws {
         let values: [any Encodable] = [Decimal.nan, ["total": Decimal.nan], Set([Decimal.nan]), JSONLiteral([Decimal.nan])]
@@ -155,7 +167,7 @@ struct HandwrittenCodingTests {
         for number in ["1e999999", "-1E+131072", "1e-16384", "0e99999999999999999999"] {
             #expect(try flaw(number)?.contains("too many digits") == true)
         }
-        #expect(try flaw("[" + repeatElement("1e300", count: 700).joined(separator: ",") + "]")?.contains("210711 bytes") == true)
+        #expect(try flaw("[" + repeatElement("1e300", count: 700).joined(separator: ",") + "]")?.contains("211411 bytes") == true)
         for json in [#""\ud83d\ude00 \\u0000 \" 1e999999""#, "1e131071", "0.1e131072", "1e-16383", "[0,-1.50,true]"] {
             #expect(try flaw(json) == nil)
         }

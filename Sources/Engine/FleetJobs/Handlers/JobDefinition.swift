@@ -399,7 +399,7 @@ public struct JobDefinition: Sendable {
             isRepeatable || !undoesOnFailure,
             "\(Parameters.type) is not repeatable, so it has no undos; remove 'undoesOnFailure'")
         self.type = Parameters.type
-        self.schema = Parameters.schema
+        self.schema = Parameters.checkedSchema
         self.outputSchema = Parameters.outputSchema
         self.retry = retry
         self.timeout = timeout

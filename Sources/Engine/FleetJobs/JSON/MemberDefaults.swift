@@ -67,8 +67,20 @@ struct MemberDefaults: Sendable {
             count > 3 ? [UnsafeRawPointer(list), nil, nil] : (0..<3).map { $0 < count ? list[$0] : nil }
         typealias Accessor = @convention(c) (Int, UnsafeRawPointer?, UnsafeRawPointer?, UnsafeRawPointer?) -> UnsafeRawPointer
         let type = unsafeBitCast(accessor, to: Accessor.self)(0, arguments[0], arguments[1], arguments[2])
-        return unsafeBitCast(type, to: (any Any.Type).self)
+        return unsafeBitCast(type, to: Any.Type.self)
         #endif
+    }
+}
+
+extension JobParameters {
+    /// The schema, with a flaw for each member that it requires although a payload can leave it out.
+    static var checkedSchema: JSONSchema {
+        var schema = schema
+        // `try?`: the inference reports defaults that cannot be read.
+        for (name, _) in (try? defaultMembers()) ?? [] where schema.requiredNames.contains(name) {
+            schema.flaws.append("\(Self.self).defaults has '\(name)', so its schema must not require that member")
+        }
+        return schema
     }
 }
 

@@ -42,6 +42,15 @@ package enum SchemaFit {
         return (payload.members ?? []).contains { own?[$0.name] != nil && other?[$0.name] == nil }
     }
 
+    /// A default that is an object can gain and lose members with its type.
+    private static func differ(_ old: JSONValue, _ new: JSONValue) -> Bool {
+        if let old = old.members, let new = new.members, !old.isEmpty, !new.isEmpty {
+            return old.contains { name, value in new[name].map { differ(value, $0) } ?? false }
+        }
+        if let old = old.array, let new = new.array, old.count == new.count { return zip(old, new).contains { differ($0, $1) } }
+        return old != new
+    }
+
     private static func json(_ document: String) -> JSONValue { (try? JSONValue(Array(document.utf8))) ?? .null }
 
     private static func losses(from old: JSONValue?, to new: JSONValue?, at path: String) -> [String] {
@@ -68,6 +77,10 @@ package enum SchemaFit {
             found.append("'\(prefix)\(member)' is \(members[member] == nil ? "new and required" : "required now")")
         }
         for member in members.keys.sorted() {
+            // A payload leaves out a member that equals its default, so the jobs that wait would get another value.
+            if let was = members[member]?["default"], let now = new["properties"]?[member]?["default"], differ(was, now) {
+                found.append("the default of '\(prefix)\(member)' was \(was.text()), and must not change")
+            }
             found += losses(from: members[member], to: new["properties"]?[member], at: prefix + member)
         }
         return found
