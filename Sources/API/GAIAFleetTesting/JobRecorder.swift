@@ -169,7 +169,9 @@ private final class RecordingTransport: JobTransport {
         }
         let conflict = FleetClientError.rejected(
             job, reason: "conflict",
-            message: "the key already belongs to a job with another type or payload; if this is meant to be another job, use a new key")
+            message:
+                "the key already belongs to a job with another type or payload; if this is meant to be another job, use a new key"
+        )
         guard isDirect else { throw conflict }
         return SentJob(.unknown) { _ in throw conflict }
     }

@@ -77,7 +77,8 @@ final class RecordedWorkflows: JobWorkflows {
                 if let first = changed.documents[job.identity] {
                     if first.job.type == job.type, RawJSON.areSame(first.payload, payload) { continue }
                     throw WorkflowError.invalid(
-                        "the key '\(job.key)' belongs to another job; if this is meant to be another job, use a new key")
+                        "the key '\(job.key)' belongs to another job; if this is meant to be another job, use a new key"
+                    )
                 }
                 changed.documents[job.identity] = document
                 changed.jobs.append(

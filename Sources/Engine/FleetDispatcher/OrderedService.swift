@@ -235,7 +235,8 @@ struct OrderedService: Sendable {
         case .expiresInDelay: verdicts.refusals.append((entry.delivery, Rejection(.malformed, JobExpiry.delayRefusal)))
         // A message cannot name upstream jobs.
         case .conflict, .cycle, .upstreamNotAdded:
-            let text = "the key '\(entry.job.key)' belongs to a job with another type or payload; if this is meant to be another job, use a new key"
+            let text =
+                "the key '\(entry.job.key)' belongs to a job with another type or payload; if this is meant to be another job, use a new key"
             verdicts.refusals.append((entry.delivery, Rejection(.conflict, text)))
         }
     }

@@ -72,7 +72,8 @@ struct HandwrittenCodingTests {
     func omitted() throws {
         let job = try Job(Carrier(value: ["k": [Parcel(), nil, Parcel(isInsured: true)]]), key: "k")
         #expect(
-            String(decoding: job.payload, as: UTF8.self) == #"{"value":{"k":[{"weight":1},null,{"isInsured":true,"weight":1}]}}"#)
+            String(decoding: job.payload, as: UTF8.self)
+                == #"{"value":{"k":[{"weight":1},null,{"isInsured":true,"weight":1}]}}"#)
         #expect(try PayloadCoding.payload(Passing(Parcel())) == #"{"weight":1}"#)
         #expect(try PayloadCoding.payload(Set([Parcel()])) == #"[{"weight":1}]"#)
         let full = #"{"isInsured":false,"tags":["a","b"],"weight":1}"#
@@ -150,7 +151,9 @@ struct HandwrittenCodingTests {
 
     @Test("Decimal.nan cannot be stored, wherever it is")
     func notANumber() throws {
-        let values: [any Encodable] = [Decimal.nan, ["total": Decimal.nan], Set([Decimal.nan]), JSONLiteral([Decimal.nan])]
+        let values: [any Encodable] = [
+            Decimal.nan, ["total": Decimal.nan], Set([Decimal.nan]), JSONLiteral([Decimal.nan]),
+        ]
         for value in values { #expect(throws: UnstorableOutput.self) { try PayloadCoding.output(value) } }
         #expect(try PayloadCoding.output(["\"NaN\\": RawJSON(#""NaN""#)]) == #"{"\"NaN\\":"NaN"}"#)
     }
@@ -167,7 +170,9 @@ struct HandwrittenCodingTests {
         for number in ["1e999999", "-1E+131072", "1e-16384", "0e99999999999999999999"] {
             #expect(try flaw(number)?.contains("too many digits") == true)
         }
-        #expect(try flaw("[" + repeatElement("1e300", count: 700).joined(separator: ",") + "]")?.contains("211411 bytes") == true)
+        #expect(
+            try flaw("[" + repeatElement("1e300", count: 700).joined(separator: ",") + "]")?.contains("211411 bytes")
+                == true)
         for json in [#""\ud83d\ude00 \\u0000 \" 1e999999""#, "1e131071", "0.1e131072", "1e-16383", "[0,-1.50,true]"] {
             #expect(try flaw(json) == nil)
         }

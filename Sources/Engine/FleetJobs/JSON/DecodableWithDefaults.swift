@@ -87,12 +87,15 @@ private struct DefaultingMembers<Key: CodingKey>: KeyedDecodingContainerProtocol
             if let value = try defaults.value(of: key.stringValue, as: type) { return value }
         }
         // The most common members take the short way.
-        if type == String.self || type == Int.self || type is any PlainValue.Type { return try base.decode(type, forKey: key) }
+        if type == String.self || type == Int.self || type is any PlainValue.Type {
+            return try base.decode(type, forKey: key)
+        }
         return try base.decode(Defaulted<Value>.self, forKey: key).value
     }
 
     func nestedContainer<Inner>(keyedBy keys: Inner.Type, forKey key: Key) throws -> KeyedDecodingContainer<Inner> {
-        KeyedDecodingContainer(DefaultingMembers<Inner>(base: try base.nestedContainer(keyedBy: keys, forKey: key), isNested: true))
+        KeyedDecodingContainer(
+            DefaultingMembers<Inner>(base: try base.nestedContainer(keyedBy: keys, forKey: key), isNested: true))
     }
     func nestedUnkeyedContainer(forKey key: Key) throws -> any UnkeyedDecodingContainer {
         DefaultingElements(base: try base.nestedUnkeyedContainer(forKey: key))

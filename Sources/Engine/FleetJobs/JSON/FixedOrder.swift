@@ -127,7 +127,8 @@ final class OrderingPass {
         var orders: Set<String> = []
         while orders.count < 2, copies.count < Self.copiesMax {
             guard
-                let copy = try? PayloadCoding.decode(type, from: Array(text.utf8), snakeCase: snakeCase) as? any Encodable,
+                let copy = try? PayloadCoding.decode(type, from: Array(text.utf8), snakeCase: snakeCase)
+                    as? any Encodable,
                 let order = try? OrderingPass(snakeCase: snakeCase).text(of: copy)
             else { return false }
             copies.append(copy)
@@ -234,7 +235,8 @@ private struct OrderingEncoder: Encoder, SingleValueEncodingContainer {
 
     func container<Key: CodingKey>(keyedBy keys: Key.Type) -> KeyedEncodingContainer<Key> {
         let defaults = pass.omitsDefaults ? MemberDefaults.of(owner, keys: keys).values : [:]
-        return KeyedEncodingContainer(OrderingMembers(base: base.container(keyedBy: keys), pass: pass, defaults: defaults))
+        return KeyedEncodingContainer(
+            OrderingMembers(base: base.container(keyedBy: keys), pass: pass, defaults: defaults))
     }
 
     func unkeyedContainer() -> any UnkeyedEncodingContainer {

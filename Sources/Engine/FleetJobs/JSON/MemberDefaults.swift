@@ -65,7 +65,8 @@ struct MemberDefaults: Sendable {
         let list = metadata + 2
         let arguments: [UnsafeRawPointer?] =
             count > 3 ? [UnsafeRawPointer(list), nil, nil] : (0..<3).map { $0 < count ? list[$0] : nil }
-        typealias Accessor = @convention(c) (Int, UnsafeRawPointer?, UnsafeRawPointer?, UnsafeRawPointer?) -> UnsafeRawPointer
+        typealias Accessor =
+            @convention(c) (Int, UnsafeRawPointer?, UnsafeRawPointer?, UnsafeRawPointer?) -> UnsafeRawPointer
         let type = unsafeBitCast(accessor, to: Accessor.self)(0, arguments[0], arguments[1], arguments[2])
         return unsafeBitCast(type, to: Any.Type.self)
         #endif

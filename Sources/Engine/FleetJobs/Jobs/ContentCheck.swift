@@ -61,7 +61,8 @@ extension JobDocument {
             case "0"..."9" where !isInString:
                 let number = bytes[index...].prefix { !",]}".utf8.contains($0) }
                 guard let length = Self.lengthInJSONB(of: number) else {
-                    return "the payload has the number \(String(decoding: number.prefix(30), as: UTF8.self)), which has too many "
+                    return
+                        "the payload has the number \(String(decoding: number.prefix(30), as: UTF8.self)), which has too many "
                         + "digits for PostgreSQL; send it as a string"
                 }
                 size += length - number.count
@@ -71,11 +72,13 @@ extension JobDocument {
             index += 1
         }
         if hasUnits, let half = UnpairedSurrogates(in: bytes).first {
-            return "the payload has half of a surrogate pair, \(half), which PostgreSQL cannot take; it was probably cut in the "
+            return
+                "the payload has half of a surrogate pair, \(half), which PostgreSQL cannot take; it was probably cut in the "
                 + "middle of an emoji, so cut it between two characters"
         }
         guard let bytesMax, size > bytesMax else { return nil }
-        return "PostgreSQL writes numbers such as 1e300 with all their digits. Then the payload has \(size) bytes, but at most "
+        return
+            "PostgreSQL writes numbers such as 1e300 with all their digits. Then the payload has \(size) bytes, but at most "
             + "\(bytesMax) are allowed (limits.payload_bytes); send such numbers as strings"
     }
 
@@ -84,7 +87,8 @@ extension JobDocument {
         let (wholeMax, fractionMax, exponentMax) = (131_072, 16_383, Int(Int32.max / 2))
         let digits = number.prefix { $0 | 0x20 != UInt8(ascii: "e") }
         let power = number.dropFirst(digits.count + 1)
-        guard let exponent = power.isEmpty ? 0 : Int(String(decoding: power, as: UTF8.self)), exponent.magnitude < exponentMax
+        guard let exponent = power.isEmpty ? 0 : Int(String(decoding: power, as: UTF8.self)),
+            exponent.magnitude < exponentMax
         else { return nil }
         let point = digits.prefix { $0 != UInt8(ascii: ".") }.count
         let significant = digits.filter { $0 != UInt8(ascii: ".") }.drop { $0 == UInt8(ascii: "0") }.count

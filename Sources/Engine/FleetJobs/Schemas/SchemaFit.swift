@@ -47,7 +47,9 @@ package enum SchemaFit {
         if let old = old.members, let new = new.members, !old.isEmpty, !new.isEmpty {
             return old.contains { name, value in new[name].map { differ(value, $0) } ?? false }
         }
-        if let old = old.array, let new = new.array, old.count == new.count { return zip(old, new).contains { differ($0, $1) } }
+        if let old = old.array, let new = new.array, old.count == new.count {
+            return zip(old, new).contains { differ($0, $1) }
+        }
         return old != new
     }
 
@@ -78,7 +80,8 @@ package enum SchemaFit {
         }
         for member in members.keys.sorted() {
             // A payload leaves out a member that equals its default, so the jobs that wait would get another value.
-            if let was = members[member]?["default"], let now = new["properties"]?[member]?["default"], differ(was, now) {
+            if let was = members[member]?["default"], let now = new["properties"]?[member]?["default"], differ(was, now)
+            {
                 found.append("the default of '\(prefix)\(member)' was \(was.text()), and must not change")
             }
             found += losses(from: members[member], to: new["properties"]?[member], at: prefix + member)
