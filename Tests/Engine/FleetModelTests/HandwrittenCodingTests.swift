@@ -9,6 +9,14 @@ private struct Parcel: Codable, Hashable, DecodableWithDefaults {
     var tags: Set<String> = ["a", "b"]
 }
 
+private struct Letter { var pages: Int }
+
+extension Letter: Codable, DecodableWithDefaults {
+    static let defaults: JSONLiteral = ["sheets": 2]
+
+    private enum CodingKeys: String, CodingKey { case pages = "sheets" }
+}
+
 /// Passes its coders on.
 private struct Passing<Value: Codable>: Codable {
     var value: Value
@@ -119,6 +127,7 @@ struct HandwrittenCodingTests {
         #expect(try decode(Passing<Parcel>.self, #"{"weight":1}"#).value == Parcel())
         #expect(try decode(Passing<One<Int>>.self, "{}").value.first == 5)
         #expect(try decode(Passing<Two<Int, String>>.self, "{}").value.second == "b")
+        #expect(try decode(Passing<Letter>.self, "{}").value.pages == 2)
         #expect(try decode(Passing<Box>.self, "{}").value.size == 3)
         #expect(JSONSchema.inferred(from: Passing<Parcel>.self).requiredNames == ["weight"])
     }

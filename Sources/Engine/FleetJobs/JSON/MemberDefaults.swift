@@ -57,8 +57,8 @@ struct MemberDefaults: Sendable {
         guard UnsafeRawPointer(metadata).load(as: Int.self) == enumMetadata else { return nil }
         let own = Descriptor(start: metadata[1])
         // A private declaration is inside a context without a name.
-        let outer = sequence(first: own) { $0.parent }.dropFirst().first { $0.kind != .anonymous }
-        guard let outer, outer.kind != nil, let count = outer.argumentCount, count == own.argumentCount,
+        let outer = sequence(first: own) { $0.parent }.dropFirst().first { $0.kind != .anonymous }?.type
+        guard let outer, let count = outer.argumentCount, count == own.argumentCount,
             let accessor = outer.target(at: 12)
         else { return nil }
         // The keys have the generic arguments of the type around them. The accessor takes up to three directly, and more as a list.
@@ -88,6 +88,7 @@ extension JobParameters {
 /// What the compiler has recorded about a declaration. It begins with flags and the distance to its parent.
 private struct Descriptor {
     enum Kind: UInt32 {
+        case `extension` = 1
         case anonymous = 2
         case `class` = 16
         case `struct` = 17
@@ -104,6 +105,17 @@ private struct Descriptor {
         // An odd distance leads to a pointer to the parent.
         let isIndirect = start.load(fromByteOffset: 4, as: Int32.self) & 1 == 1
         return Descriptor(start: isIndirect ? (target - 1).load(as: UnsafeRawPointer.self) : target)
+    }
+
+    /// The type that this is, or that it extends. Nil for an extension of a generic type.
+    var type: Descriptor? {
+        guard kind == .extension else { return kind == nil || kind == .anonymous ? nil : self }
+        // The name of the extended type is one byte, the distance to its descriptor (1) or to a pointer to it (2), and a zero.
+        guard let name = target(at: 8), (1...2).contains(name.load(as: UInt8.self)),
+            name.load(fromByteOffset: 5, as: UInt8.self) == 0
+        else { return nil }
+        let target = name + 1 + Int(name.loadUnaligned(fromByteOffset: 1, as: Int32.self))
+        return Descriptor(start: name.load(as: UInt8.self) == 1 ? target : target.load(as: UnsafeRawPointer.self)).type
     }
 
     /// How many generic arguments the accessor of a type takes. Nil for a generic class, which has another layout.
