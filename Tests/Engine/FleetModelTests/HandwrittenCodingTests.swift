@@ -17,6 +17,18 @@ extension Letter: Codable, DecodableWithDefaults {
     private enum CodingKeys: String, CodingKey { case pages = "sheets" }
 }
 
+/// Is written as its value, through a container.
+private struct Wrapping<Value: Codable>: Codable {
+    var value: Value
+
+    init(_ value: Value) { self.value = value }
+    init(from decoder: any Decoder) throws { value = try decoder.singleValueContainer().decode(Value.self) }
+    func encode(to encoder: any Encoder) throws {
+        var container = encoder.singleValueContainer()
+        try container.encode(value)
+    }
+}
+
 /// Passes its coders on.
 private struct Passing<Value: Codable>: Codable {
     var value: Value
@@ -82,7 +94,7 @@ struct HandwrittenCodingTests {
         #expect(
             String(decoding: job.payload, as: UTF8.self)
                 == #"{"value":{"k":[{"weight":1},null,{"isInsured":true,"weight":1}]}}"#)
-        #expect(try PayloadCoding.payload(Passing(Parcel())) == #"{"weight":1}"#)
+        #expect(try PayloadCoding.payload(Wrapping(Parcel())) == #"{"weight":1}"#)
         #expect(try PayloadCoding.payload(Set([Parcel()])) == #"[{"weight":1}]"#)
         let full = #"{"isInsured":false,"tags":["a","b"],"weight":1}"#
         #expect(try PayloadCoding.output(Parcel()) == full)
@@ -103,7 +115,7 @@ struct HandwrittenCodingTests {
         #expect(try PayloadCoding.payload(Own()) == #"{"count":1}"#)
     }
 
-    @Test("Defaults apply behind try? and behind a decoder that is passed on")
+    @Test("Defaults apply behind try? and in wrappers, and a type that hides them still requires the member")
     func behind() throws {
         struct Lossy: Decodable {
             var parcel: Parcel?
@@ -124,12 +136,15 @@ struct HandwrittenCodingTests {
             var size: Int
         }
         #expect(try decode([Lossy].self, #"[{"weight":1},{}]"#).map(\.parcel) == [Parcel(), nil])
-        #expect(try decode(Passing<Parcel>.self, #"{"weight":1}"#).value == Parcel())
-        #expect(try decode(Passing<One<Int>>.self, "{}").value.first == 5)
-        #expect(try decode(Passing<Two<Int, String>>.self, "{}").value.second == "b")
-        #expect(try decode(Passing<Letter>.self, "{}").value.pages == 2)
-        #expect(try decode(Passing<Box>.self, "{}").value.size == 3)
-        #expect(JSONSchema.inferred(from: Passing<Parcel>.self).requiredNames == ["weight"])
+        #expect(try decode(Wrapping<Parcel>.self, #"{"weight":1}"#).value == Parcel())
+        #expect(try decode(Wrapping<One<Int>>.self, "{}").value.first == 5)
+        #expect(try decode(Wrapping<Two<Int, String>>.self, "{}").value.second == "b")
+        #expect(try decode(Wrapping<Letter>.self, "{}").value.pages == 2)
+        #expect(try decode(Wrapping<Box>.self, "{}").value.size == 3)
+        #expect(JSONSchema.inferred(from: Wrapping<Parcel>.self).requiredNames == ["weight"])
+        // So the check at a worker's start finds a deploy that relies on these defaults.
+        #expect(JSONSchema.inferred(from: Passing<Parcel>.self).requiredNames.contains("isInsured"))
+        #expect(throws: InvalidParameters.self) { try decode(Passing<Parcel>.self, #"{"weight":1}"#) }
     }
 
     @Test("A default that has changed stops a deploy")

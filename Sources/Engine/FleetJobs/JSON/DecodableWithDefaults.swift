@@ -14,6 +14,8 @@
 /// still the same job.
 ///
 /// ``JobParameters`` includes this protocol. Add it to the types of nested values, of the results of steps, of signals and of outputs.
+/// If your own `init(from:)` decodes such a type, call `decode` on a container. With `Parcel(from: decoder)`, the decoder cannot see
+/// which type asks for a member, so the defaults do not apply.
 public protocol DecodableWithDefaults: Decodable {
     /// An object with a value for each member that can be missing, under its name in the JSON.
     static var defaults: JSONLiteral { get }
@@ -50,7 +52,7 @@ struct Defaulted<Value: Decodable>: Decodable {
 
 private struct DefaultingDecoder: Decoder, SingleValueDecodingContainer {
     let base: any Decoder
-    /// The type that was given this decoder. It can pass it on.
+    /// The type that was given this decoder.
     var owner: (any Any.Type)?
 
     var codingPath: [any CodingKey] { base.codingPath }
@@ -83,7 +85,7 @@ private struct DefaultingMembers<Key: CodingKey>: KeyedDecodingContainerProtocol
 
     func decode<Value: Decodable>(_ type: Value.Type, forKey key: Key) throws -> Value {
         if !isNested, !base.contains(key) {
-            let defaults = MemberDefaults.of(owner, keys: Key.self)
+            let defaults = MemberDefaults.of(owner)
             if let value = try defaults.value(of: key.stringValue, as: type) { return value }
         }
         // The most common members take the short way.

@@ -234,7 +234,7 @@ private struct OrderingEncoder: Encoder, SingleValueEncodingContainer {
     var userInfo: [CodingUserInfoKey: Any] { base.userInfo }
 
     func container<Key: CodingKey>(keyedBy keys: Key.Type) -> KeyedEncodingContainer<Key> {
-        let defaults = pass.omitsDefaults ? MemberDefaults.of(owner, keys: keys).values : [:]
+        let defaults = pass.omitsDefaults ? MemberDefaults.of(owner).values : [:]
         return KeyedEncodingContainer(
             OrderingMembers(base: base.container(keyedBy: keys), pass: pass, defaults: defaults))
     }

@@ -28,8 +28,6 @@ final class DecodingTrial {
     /// Whether the error is that of the `init(from:)` that each `RawRepresentable` gets.
     private(set) var isRefusedByStandardLibrary = false
     private(set) var isKeyed = false
-    /// The keys with which the members were read.
-    private(set) var keyTypes: [any CodingKey.Type] = []
     /// How many variants it takes to give each member each of its values.
     private(set) var choices = 0
     /// Whether the type has gone on after it could not read the wrong part.
@@ -160,7 +158,6 @@ final class DecodingTrial {
         func container<Key: CodingKey>(keyedBy _: Key.Type) throws -> KeyedDecodingContainer<Key> {
             if !isNested {
                 trial.isKeyed = true
-                trial.keyTypes.append(Key.self)
                 try trial.note(Read(part: .whole, schema: JSONSchema(type: "object", nil)))
             }
             return KeyedDecodingContainer(Members(trial: trial, depth: depth))

@@ -191,13 +191,6 @@ final class SchemaInference {
             members[name] = .any()
             required.remove(name)
         }
-        // The type can have passed its decoder on. Mistakes in the defaults of that other type show where it is decoded.
-        for keys in trials.flatMap(\.keyTypes) {
-            for (name, value) in MemberDefaults.of(nil, keys: keys).values where required.contains(name) {
-                required.remove(name)
-                members[name]?.keywords["default"] = try? JSONValue(Array(value.text.utf8))
-            }
-        }
         for (name, value) in defaults(of: type) {
             guard let member = types[name], trials.contains(where: { $0.insistsOn(name) }) else {
                 // The decoding may have stopped before this member.
