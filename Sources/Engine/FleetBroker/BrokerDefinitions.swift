@@ -59,8 +59,8 @@ package struct BrokerDefinitions: Sendable {
             let others = added.map { $0.trimmingPrefix("gaia.").replacing(".", with: "[.]") + "|" }.joined()
             return switch self {
             case .worker: "^gaia[.]jobs[.].+$"
-            // For a bulk cancel, it reads the job queues that have no worker. It looks for the broker's own dead letters.
-            case .dispatcher: "^gaia[.](jobs[.].+|enqueue|ordered|unroutable|dead)$"
+            // For a bulk cancel, it reads the job queues that have no worker.
+            case .dispatcher: "^gaia[.](jobs[.].+|enqueue|ordered|unroutable)$"
             // It erases people from dead letters.
             case .web: "^gaia[.](\(others)dead|unroutable|long-jobs|jobs|(jobs|wait)[.].+)$"
             case .producer: Self.replyQueues

@@ -2,41 +2,62 @@ import AMQPClient
 import FleetBroker
 import FleetModel
 import FleetStore
+import Logging
 
 /// Tells the ledger about messages that the broker has dead-lettered by itself, for example because their time to live has ended.
 /// Their jobs then count in their runs, a filter finds them, and the jobs that wait for them say why.
 ///
 /// Nobody announces such a message, and a queue cannot be searched. So we compare the length of `gaia.dead` with the number of
 /// dead letters in the ledger. We read the queue when that difference has grown. All messages return to it, in their order.
+///
+/// Whoever can read a queue can also empty it. So the broker's user `gaia-dispatcher` cannot read `gaia.dead`, unless the operator allows it.
 actor LetterDuty {
     private let store: FleetStore
     private let amqp: AMQPConfiguration
+    private let logger: Logger
     private var watch = LetterWatch(at: .now)
+    private var hasExplainedRefusal = false
 
     /// Others cannot read the queue while we do, so we stop after this many messages, or when ``readingMax`` is over. That is shorter than
     /// the time for which a viewer waits for a turn.
     private static let messagesMax = 10_000
     private static let readingMax: Duration = .seconds(3)
     private static let batchMax = 500
+    /// The broker logs each refusal as an error.
+    private static let pauseAfterRefusal: Duration = .hours(1)
 
     init(_ context: DutyContext) {
         var amqp = context.configuration.amqp
         amqp.connectionName = "\(context.configuration.name) dead letters"
-        (self.store, self.amqp) = (context.store, amqp)
+        (self.store, self.amqp, self.logger) = (context.store, amqp, context.logger)
     }
 
     func round(term _: Int64) async throws -> Duration {
+        do {
+            try await readIfGrown()
+        } catch let error as AMQPError where error.kind == .accessRefused {
+            if !hasExplainedRefusal {
+                logger.notice(
+                    "this dispatcher cannot read gaia.dead, so a run does not count a message that the broker has dead-lettered by itself; to change that, let its broker user read that queue"
+                )
+            }
+            hasExplainedRefusal = true
+            return Self.pauseAfterRefusal
+        }
+        return LetterWatch.interval
+    }
+
+    private func readIfGrown() async throws {
         let (store, amqp) = (store, amqp)
         let length = try await Self.length(amqp)
         let known = try await store.deadLetterCount()
-        guard watch.beginsReading(length: length, known: known, at: .now) else { return LetterWatch.interval }
+        guard watch.beginsReading(length: length, known: known, at: .now) else { return }
         do {
             let added = try await Self.noteLetters(store, amqp)
             watch.hasRead(length: length, known: known + added)
         } catch is DeadLetterTurn.Busy {
             // An operator reads the messages. The next round tries again.
         }
-        return LetterWatch.interval
     }
 
     private static func length(_ amqp: AMQPConfiguration) async throws -> Int {

@@ -167,7 +167,8 @@ struct RightsTests {
             [
                 .declare("gaia.jobs.more"), .declare("gaia.reply.other"), .delete("gaia.enqueue"),
                 .declare("gaia.wait.other"), .deleteExchange("gaia.jobs"),
-                .bind("gaia.enqueue", "gaia.jobs"), .delete("gaia.jobs.gaia"), .delete("gaia.dead"),
+                .bind("gaia.enqueue", "gaia.jobs"), .delete("gaia.jobs.gaia"), .get("gaia.dead"),
+                .purge("gaia.dead"),
             ], ["gaia.unroutable"]
         ),
         .web: (

@@ -148,7 +148,7 @@ struct UndoCommandTests {
             try await fleet.enqueue([try Job(Work(), key: "k")])
             try await wait(fleet, "k", "awaiting-signal")
             try await gaia(fleet, "job signal test/k approved --payload true")
-            try await wait(fleet, "k", "discarded")
+            try await wait(fleet, "k", "indeterminate")
             try await follow(fleet, "k", "job retry test/k --repeat approved --yes")
             try await wait(fleet, "k", "awaiting-signal")
             try await gaia(fleet, "job signal test/k approved --payload 7")
