@@ -89,7 +89,7 @@ struct SeededFault: Sendable, CustomTestStringConvertible {
             try await deployment.guarded.permit(
                 .worker, configure: RestrictedUsers.Role.dispatcher.configure,
                 write: "^(amq[.]default|gaia[.](jobs|results|events|dead))$",
-                read: "^gaia[.](jobs[.].+|enqueue|ordered|unroutable|dead)$")
+                read: "^gaia[.](jobs[.].+|enqueue|ordered|unroutable)$")
             try await deployment.addDispatcher(as: .worker, .dispatcher)
         },
         SeededFault(.permissionMissing) { deployment in
