@@ -35,6 +35,8 @@ package final class AttemptSteps: Sendable {
         var vainWaits = 0
         /// The handler has reached its last recorded step, or a new one.
         var hasCaughtUp = false
+        /// The handler has ended in a wait, and something else still has its context.
+        var isAwaitingTasks = false
         var hasWritten = false
         var stepEndedAt: ContinuousClock.Instant?
     }

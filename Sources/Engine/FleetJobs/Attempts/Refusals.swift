@@ -27,16 +27,6 @@ extension AttemptSteps {
         if read(\.attempt.isClosed) { throw JobSuspension() }
     }
 
-    /// Throws if the handler has ended by itself, so that the caller is a task that it has left behind. We cannot see such a task earlier.
-    func refuseLostTask(from action: String) throws {
-        guard !isDryRun, read({ $0.attempt.isOver && !$0.attempt.isInterrupted }) else { return }
-        let reason =
-            "a task has tried to \(action) after its attempt had ended, so its work is lost; a wait ends the attempt, so "
-            + "await each 'Task { … }' before a wait and before the handler returns, or make it a branch of 'context.all'"
-        onLostTask(reason)
-        throw StepError.invalid(reason)
-    }
-
     private func checkNested(_ declaration: StepDeclaration, kind: StepKind, in outer: StepBody, isUndo: Bool) throws {
         let name = declaration.name
         if isUndo {

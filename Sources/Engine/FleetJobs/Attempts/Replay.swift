@@ -221,9 +221,9 @@ extension AttemptSteps {
     // MARK: Winding down
 
     /// Runs the handler itself. If the job winds down, that only finds its undos, and they run afterwards, the newest first.
-    func runHandler(hasMiddleware: Bool, context: JobContext, _ handler: () async throws -> String) async throws
-        -> String
-    {
+    func runHandler(_ context: JobContext, _ body: (JobContext) async throws -> String) async throws -> String {
+        let hasMiddleware = !context.middleware.isEmpty
+        func handler() async throws -> String { try await watchingUnstructuredTasks(context, body) }
         guard undoReason != nil else { return try await watchingChildren(hasMiddleware: hasMiddleware, handler) }
         let record = try await record()
         let outstanding = Set(record.steps { name, _ in record.hasOutstandingUndo(name) }.keys)

@@ -115,6 +115,8 @@ public struct JobContext: Sendable {
     let steps: AttemptSteps?
     /// The middleware of the job's definition. It also runs around the jobs that the handler enqueues.
     var middleware: [any JobMiddleware] = []
+    /// Only the handler's own copy has one. It shows whether a task still has that copy when the handler has ended.
+    var marker: UsageMarker?
     /// Used by ``logger``, and for the output of programs.
     package let withLog: AttemptLog.Access
     /// For names that turn up only while the job runs. Those in the payload were checked when the job was sent.
@@ -428,9 +430,7 @@ public struct JobDefinition: Sendable {
                 undo: undoesOnFailure ? .onFailure : .onCancel
             ) { context in
                 guard let steps = context.steps else { return try await run(parameters, context) }
-                return try await steps.runHandler(hasMiddleware: !context.middleware.isEmpty, context: context) {
-                    try await run(parameters, context)
-                }
+                return try await steps.runHandler(context) { try await run(parameters, $0) }
             }
         }
     }
