@@ -338,6 +338,10 @@ components:
         x-gaia-max-attempts: {$ref: "#/components/schemas/MaxAttempts"}
         x-gaia-backoff: {$ref: "#/components/schemas/Backoff"}
         x-gaia-run: {$ref: "#/components/schemas/Key", description: The name of the job's run.}
+        x-gaia-headers:
+          type: [object, string]
+          additionalProperties: {type: string}
+          description: Texts for the handler, such as a tenant. A table, or a JSON object as text.
         x-gaia-priority: {$ref: "#/components/schemas/Priority"}
         x-gaia-group: {$ref: "#/components/schemas/Group", description: It needs the routing key `ordered.TYPE`.}
         x-gaia-group-failure: {$ref: "#/components/schemas/GroupFailure"}

@@ -82,7 +82,7 @@ public struct ScheduleStatus: Sendable {
         var options = JobOptions(
             attemptsMax: number("max_attempts"), subject: record["subject"]?.string,
             replyTo: record["reply_to"]?.string,
-            correlationID: record["correlation_id"]?.string)
+            correlationID: record["correlation_id"]?.string, headers: JobHeaders.stored(record["headers"]?.text))
         if let time = number("expires_in_ms") { options.expiry = .after(.milliseconds(time)) }
         if let time = number("deadline_ms") { options.deadline = .milliseconds(time) }
         if let priority = number("priority"), priority != 0 { options.priority = priority }

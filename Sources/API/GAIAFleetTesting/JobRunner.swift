@@ -154,7 +154,8 @@ public struct JobRunner: Sendable {
             let log = Shared(AttemptLog())
             let context = JobContext(
                 type: job.type, key: job.key, attempt: attempt, token: token,
-                subject: job.subject, traceparent: job.traceparent, run: job.run, locks: locks, limits: limits,
+                subject: job.subject, traceparent: job.traceparent, run: job.run, headers: job.headers,
+                payload: String(decoding: job.payload, as: UTF8.self), locks: locks, limits: limits,
                 workflows: workflows,
                 steps: steps,
                 report: { report in progress.value.withLock { $0.append(report) } },

@@ -18,6 +18,8 @@ package enum JobHeader {
     package static let backoff = "x-gaia-backoff"
     package static let subject = "x-gaia-subject"
     package static let run = "x-gaia-run"
+    /// The job's own headers, which its handler gets.
+    package static let headers = "x-gaia-headers"
     package static let priority = "x-gaia-priority"
     package static let group = "x-gaia-group"
     package static let groupFailure = "x-gaia-group-failure"
@@ -43,7 +45,9 @@ package enum JobHeader {
     package static let times = [delay, pluginDelay, expiresAt]
     /// All options of a job.
     package static let options =
-        times + [deadline, attemptsMax, backoff, subject, run, priority, group, groupFailure, debounce, debounceMax]
+        times + [
+            deadline, attemptsMax, backoff, subject, run, priority, group, groupFailure, debounce, debounceMax, headers,
+        ]
 }
 
 extension AMQPDelivery {
@@ -203,6 +207,7 @@ extension Job {
         if let backoff { properties.headers[JobHeader.backoff] = .string(backoff.description) }
         if let subject { properties.headers[JobHeader.subject] = .string(subject) }
         if let run { properties.headers[JobHeader.run] = .string(run) }
+        if !headers.isEmpty { properties.headers[JobHeader.headers] = .table(headers.mapValues { .string($0) }) }
         if priority != 0 { properties.headers[JobHeader.priority] = .int(Int64(priority)) }
         if let group {
             properties.headers[JobHeader.group] = .string(group.name)
@@ -276,7 +281,8 @@ extension Job {
                 Int($0)
             },
             backoff: try Self.backoff(properties.headers),
-            run: try Self.text(JobHeader.run, properties.headers), producer: properties.appID)
+            run: try Self.text(JobHeader.run, properties.headers),
+            headers: try Self.headers(properties.headers[JobHeader.headers]), producer: properties.appID)
         if let flaw = Job.flaw(inRun: run) { throw Rejection(.malformed, "the header \(JobHeader.run): \(flaw)") }
         expiry = try delivery.jobExpiry()
         try readOrder(of: delivery)
@@ -313,6 +319,21 @@ extension Job {
                 priority: priority.map { Int($0) }, group: name, onFailure: onFailure,
                 debounce: debounce.map { .milliseconds($0) }, debounceMax: debounceMax.map { .milliseconds($0) })
         } catch { throw Rejection(.malformed, error.description) }
+    }
+
+    /// Some clients can send only texts, so we also take a JSON object.
+    private static func headers(_ value: AMQPValue?) throws(Rejection) -> [String: String] {
+        func refusal(_ flaw: String) -> Rejection { Rejection(.malformed, "the header \(JobHeader.headers): \(flaw)") }
+        let shape = "it must be a table of strings, or a JSON object of strings"
+        guard let value else { return [:] }
+        if case .string(let text) = value {
+            guard let json = try? RawJSON(text) else { throw refusal(shape) }
+            do { return try JobHeaders.read(json) } catch { throw refusal(error.description) }
+        }
+        guard case .table(let table) = value else { throw refusal(shape) }
+        let headers = table.compactMapValues { if case .string(let text) = $0 { text } else { nil } }
+        if let flaw = headers.count < table.count ? shape : JobHeaders.flaw(in: headers) { throw refusal(flaw) }
+        return headers
     }
 
     private static func backoff(_ headers: [String: AMQPValue]) throws(Rejection) -> Backoff? {

@@ -70,7 +70,7 @@ extension FleetConfiguration {
     /// - Throws: if one of these names looks like a misspelling of a subsystem of this program.
     private func unusedSlots(_ slots: [String: Int], of names: [String]) throws(ConfigurationError) -> [UnusedSetting] {
         var unused: [UnusedSetting] = []
-        for other in slots.keys.sorted() where !names.contains(other) {
+        for other in slots.keys.sorted() where !(names + names.map(WorkerSettings.nameInVariable)).contains(other) {
             let key = "worker.slots.\(other)"
             let reason = "this program has no subsystem '\(other)', only \(names.joined(separator: ", "))"
             if !Self.subsystemsOfGaia.contains(other), let meant = names.filter({ slots[$0] == nil }).closest(to: other)

@@ -144,7 +144,7 @@ extension Worker {
         let context = JobContext(
             type: arrival.job.type, key: arrival.job.key, attempt: ownership.attempt, token: ownership.token,
             subject: arrival.job.subject, traceparent: trace?.running ?? arrival.job.traceparent, run: ownership.run,
-            revisions: ownership.revisions,
+            headers: ownership.headers, payload: arrival.payload, revisions: ownership.revisions,
             locks: AttemptLocks(client: locks, claimant: claimant), limits: limits, workflows: enqueued,
             steps: steps(of: run, enqueued, on: watch), senderCheck: senderCheck,
             confirm: { try await self.confirm(claimant) }, report: { run.handler.note($0) },

@@ -51,8 +51,9 @@ package struct WorkerConfiguration: ProcessConfiguration {
     }
 
     package func slotCount(of subsystem: String) -> Int {
-        guard let limit = slotLimits[subsystem] else { return settings.slots[subsystem] ?? settings.slotsDefault }
-        return min(settings.slots[subsystem] ?? limit, limit)
+        let own = settings.slots[subsystem] ?? settings.slots[WorkerSettings.nameInVariable(subsystem)]
+        guard let limit = slotLimits[subsystem] else { return own ?? settings.slotsDefault }
+        return min(own ?? limit, limit)
     }
 
     /// The prefetch limit: one delivery for each slot, and half as many more, at least 50, that wait or are being settled.
@@ -116,4 +117,9 @@ enum BatchLimit {
     static let claim = 500
     static let store = 500
     static let completion = 1_000
+}
+
+extension WorkerSettings {
+    /// GAIA_WORKER_SLOTS_MY_SHOP is read as `my-shop`, and must also apply to the subsystem `my_shop`.
+    package static func nameInVariable(_ subsystem: String) -> String { String(subsystem.map { $0 == "_" ? "-" : $0 }) }
 }

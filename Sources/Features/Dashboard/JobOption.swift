@@ -5,7 +5,7 @@ import FleetStore
 /// A field of the forms for jobs and schedules. It becomes a member of a `JobDocument`, which checks it as at every other entrance.
 struct JobOption {
     enum Kind {
-        case text, integer
+        case text, integer, json
         /// With a unit, such as `30s`. The member has the suffix `_ms`.
         case duration
         case choice([String])
@@ -38,6 +38,7 @@ struct JobOption {
         JobOption(name: "group", title: "Group"),
         JobOption(name: "group_failure", title: "If it fails in its group", kind: .choice(["block", "skip"])),
         JobOption(name: "reply_to", title: "Reply queue"), JobOption(name: "correlation_id", title: "Correlation id"),
+        JobOption(name: "headers", title: "Headers", kind: .json, example: #"{"tenant": "acme"}"#),
     ]
 
     static let delay = JobOption(name: "delay", title: "Delay", kind: .duration, example: "5m")
@@ -73,6 +74,11 @@ struct JobOption {
         case .integer:
             guard let number = Int(text) else { throw PageError("'\(title)' must be a whole number.") }
             json.member(named: name, json: String(number))
+        case .json:
+            guard let value = try? RawJSON(text) else {
+                throw PageError("'\(title)' must be JSON, such as \(example).")
+            }
+            json.member(named: name, json: value.text)
         case .duration:
             guard let duration = Backoff.duration(text) else {
                 throw PageError("'\(title)' must be a whole number with a unit (ms, s, m, h or d), such as \(example).")
@@ -88,7 +94,7 @@ extension JobRecord {
         let values: [String: String?] = [
             "subject": subject, "max_attempts": attemptsMax > 0 ? String(attemptsMax) : nil, "backoff": backoff,
             "deadline": deadline.map(Backoff.text), "priority": priority == 0 ? nil : String(priority),
-            "group": group?.name,
+            "group": group?.name, "headers": headers,
             "group_failure": group?.onFailure.rawValue, "debounce": (group?.debounce?.quietTime).map(Backoff.text),
             "debounce_max": (group?.debounce?.delayMax).map(Backoff.text),
         ]
@@ -103,7 +109,7 @@ extension CronRecord {
             "every": expression, "zone": zone, "catch_up": catchUp, "overlap": overlap, "subject": subject,
             "max_attempts": attemptsMax.map(String.init), "backoff": backoff, "deadline": deadline.map(Backoff.text),
             "expires_in": expiresIn.map(Backoff.text), "priority": priority == 0 ? nil : String(priority),
-            "group": group?.name,
+            "group": group?.name, "headers": headers,
             "group_failure": group?.onFailure.rawValue, "reply_to": replyTo, "correlation_id": correlationID,
         ]
         return values.compactMapValues(\.self)

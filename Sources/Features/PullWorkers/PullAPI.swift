@@ -13,6 +13,7 @@ import PostgresClient
 
 /// Performs the requests of pull workers (docs/reference/pull-workers.md). It keeps no state: each request can go to any process.
 final class PullAPI: WebPart {
+    private let context: WebContext
     private let store: FleetStore
     /// Has its own connections, so that slow requests cannot hold up heartbeats.
     private let leases: FleetStore
@@ -31,7 +32,7 @@ final class PullAPI: WebPart {
 
     init(_ context: WebContext) throws {
         (store, leases, configuration) = (context.store, context.reservedStore, context.configuration)
-        logger = context.logger
+        (self.context, logger) = (context, context.logger)
         settings = try context.settings.settings(PullSettings.self)
         // `worker.slow_ms` also applies to the jobs of pull workers.
         let worker = try context.settings.settings(WorkerSettings.self)
@@ -106,7 +107,7 @@ final class PullAPI: WebPart {
             answer: Self.answering { try await self.handlers.step(worker: Self.worker(of: $0), $0, $1) })
         let registration = Route(
             .post, needs: .scoped("work"), about: schemas.aboutRegistration,
-            answer: Self.answering { try await self.register(RawJSON($0.body), $1) })
+            answer: Self.answering { try await self.register($0, $1) })
         return [
             RouteGroup(
                 "/v1/workers", isCrossOrigin: true,
@@ -189,14 +190,21 @@ final class PullAPI: WebPart {
         }
     }
 
-    private func register(_ body: RawJSON, _ credential: PullCredential) async throws -> Response {
-        let fields = try DocumentFields(body, of: "a registration", known: schemas.profile.memberNames)
+    private func register(_ call: HTTPCall, _ credential: PullCredential) async throws -> Response {
+        let fields = try DocumentFields(RawJSON(call.body), of: "a registration", known: schemas.profile.memberNames)
         var profile = try PullProfile(fields, credential)
         for reader in readers { try reader.readProfile(fields, into: &profile) }
         let lease = settings.lease
-        let (owner, jobs) = try await retryingOnce {
-            try await store.register(
-                profile, with: credential, lease: lease, workersMax: settings.workersMax, plugins: plugins)
+        func register() async throws -> (owner: WorkerEpoch, jobs: [String]) {
+            try await retryingOnce {
+                try await store.register(
+                    profile, with: credential, lease: lease, workersMax: settings.workersMax, plugins: plugins)
+            }
+        }
+        let (owner, jobs): (WorkerEpoch, [String])
+        do { (owner, jobs) = try await register() } catch let refusal as PullRefusal where refusal.code == .wrongMode {
+            try await context.addMissing(profile.subsystems, for: credential, call)
+            (owner, jobs) = try await register()
         }
         let json = JSONWriter.object { json in
             json.member("worker", owner.worker)

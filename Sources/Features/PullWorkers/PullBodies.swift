@@ -23,6 +23,8 @@ package enum PullLimit {
     /// The longest name, in Unicode code points.
     package static let name = 100
 
+    /// While the fleet has fewer pull subsystems, a worker with the grant `work:*` can add one.
+    static let subsystemsForAnyGrant = 50
     /// The known types of a subsystem, the schema of one in bytes, and its summary in Unicode code points.
     package static let subsystemTypes = 200
     package static let schemaBytes = 32_768
@@ -49,10 +51,13 @@ extension DocumentFields {
     package func names(_ member: String) throws -> [String]? { try list(member)?.map { try Self.name($0, member) } }
 
     /// A text that is repaired by the rules of ``JobFailure``, because refusing it would also refuse the outcome that it comes with.
-    package func note(_ member: String) throws -> String? {
+    package func note(_ member: String) throws -> String? { try text(member)?.repaired(lengthMax: PullLimit.note) }
+
+    /// Unlike `string`, it does not refuse half of a surrogate pair.
+    private func text(_ member: String) throws -> String? {
         guard let json = json(member) else { return nil }
         guard let text = json.string else { throw InvalidJobDocument("'\(member)': expected a string") }
-        return text.repaired(lengthMax: PullLimit.note)
+        return text
     }
 
     func duration(_ member: String) throws -> Duration? {
@@ -175,7 +180,8 @@ extension DocumentFields {
             throw InvalidJobDocument("'retry_after_ms' needs the kind 'throttled'; or give the type a 'backoff'")
         }
         return try JobFailure(kind, code: note("code") ?? "", message: required("message", note)).from(
-            step: note("step"))
+            step: note("step")
+        ).with(traceback: text("traceback"))
     }
 }
 

@@ -64,7 +64,7 @@ extension JSONSchema {
     // MARK: Requests of workers
 
     static let workerType = JSONSchema.body(
-        required: ["name": .string(length: 0...120, pattern: #"^[a-z][a-z0-9-]*(\.[a-z][a-z0-9-]*)*\.v[0-9]+$"#)],
+        required: ["name": .string(length: 0...120, pattern: #"^[a-z][a-z0-9_-]*(\.[a-z][a-z0-9_-]*)*\.v[0-9]+$"#)],
         optional: [
             "schema": .object("The JSON Schema of its payload, at most 32,768 bytes."),
             "summary": .line(length: 0...500),
@@ -152,6 +152,7 @@ extension JSONSchema {
             ), "limit": .usedLimit, "units": .units,
             "retry_after_ms": .integer("For `throttled`.", in: PullLimit.milliseconds), "enqueued_on": .enqueuedOn,
             "step": .string("The name of the step or wait, if this is its error."),
+            "traceback": .string("Where the error was raised. The job's record keeps its last 8,000 characters."),
         ]
     ).acceptingNull
     static let snoozedJob = JSONSchema.endedJob.adding(optional: [
@@ -250,6 +251,7 @@ extension JSONSchema {
             "undo_reason": .string("Only if the job winds down: why. Replay its steps, and then run their undos."),
             "deadline_ms": .integer("The time from the claim to the job's deadline.").orNull,
             "subject": .string().orNull, "group": .string("The tokens of a group's jobs rise across the group.").orNull,
+            "headers": .map(of: .string()).described("The texts that its sender has put beside the payload."),
             "traceparent": .string().orNull, "run": .string("The run that the job belongs to.").orNull,
             "progress": .object("The last report, also of an earlier attempt: `fraction`, `note` and `suspect`.")
                 .orNull,

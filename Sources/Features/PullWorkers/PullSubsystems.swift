@@ -1,6 +1,8 @@
 import FleetHost
 import FleetModel
+import FleetOperations
 import FleetStore
+import FleetWeb
 import PostgresClient
 
 extension PullWorkersFeature: RemoteWorkersFeature {
@@ -20,6 +22,31 @@ extension PullWorkersFeature: RemoteWorkersFeature {
     }
 
     package func builtInSubsystems(of features: Features) -> [String] { features.builtInPullSubsystems }
+}
+
+extension WebContext {
+    /// Adds the subsystems that a worker registers for, as `gaia subsystem add --pull` does. It adds none if the worker could not serve
+    /// one of them anyway, and so never takes a subsystem from Swift workers.
+    func addMissing(_ subsystems: [String], for credential: PullCredential, _ call: HTTPCall) async throws {
+        let (known, pulled) = (try await store.knownTypes().subsystems, try await store.pullSubsystems())
+        let missing = Set(subsystems).subtracting(pulled).sorted()
+        guard missing.allSatisfy({ credential.allows($0) && !known.contains($0) }) else { return }
+        // Each subsystem costs a queue and a connection. Only the grant `work:*` would not bound their number.
+        if let unnamed = missing.first(where: { !credential.names($0) }),
+            pulled.count + missing.count > PullLimit.subsystemsForAnyGrant
+        {
+            throw PullRefusal(
+                .wrongMode,
+                "the grant work:* adds subsystems only up to \(PullLimit.subsystemsForAnyGrant); to add this one: "
+                    + "\(shell: "gaia subsystem add \(unnamed) --pull")")
+        }
+        let context = OperationContext(settings: settings, store: store, caller: call.caller, amqp: configuration.amqp)
+        for name in missing {
+            do {
+                _ = try await SetSubsystem(name, adds: true, workers: .pull, RemoteDefaults()).perform(in: context)
+            } catch { throw Problem(refusal: error) ?? error }
+        }
+    }
 }
 
 extension FleetStore {

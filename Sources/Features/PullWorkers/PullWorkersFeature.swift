@@ -41,10 +41,14 @@ package struct PullWorkersFeature: Feature {
                 },
                 check: { scope, store in
                     let name = subsystem(scope)
-                    if try await store.pullSubsystems().contains(name) { return }
+                    // The token's first worker adds a subsystem that is missing.
+                    guard try await store.knownTypes().subsystems.contains(name),
+                        try await !store.pullSubsystems().contains(name)
+                    else { return }
                     throw ProcessFailure(
                         .notFound,
-                        "'\(name)' is not a pull subsystem; to add it: \(shell: "gaia subsystem add \(name) --pull")")
+                        "Swift workers serve the subsystem \(name); to switch it: \(shell: "gaia subsystem set \(name) --pull")"
+                    )
                 }),
             .names("lock", "As a pull worker, take locks that others can take too."),
             .names("limit", "As a pull worker, use limits that others can use too."),

@@ -25,6 +25,9 @@ struct CronCommand: AsyncParsableCommand {
                 skips a time, the job runs right after the change. If a time occurs twice, the job runs once, but an hourly \
                 schedule runs in both hours.
 
+                --every also takes an interval, such as '@every 10s', with the unit s, m, h or d. Its ticks are its multiples \
+                since 1970, and it has no zone.
+
                 The same schedule again changes nothing. A changed schedule stays paused, and keeps its due ticks unless \
                 --every or --zone change.
                 """)
@@ -32,7 +35,7 @@ struct CronCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The schedule's name.")
         var name: String
-        @Option(help: "The cron expression.")
+        @Option(help: "The cron expression, or an interval.")
         var every: String
         @Option(help: "The job type.")
         var type: String

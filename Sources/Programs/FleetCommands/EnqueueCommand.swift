@@ -21,7 +21,7 @@ struct EnqueueCommand: AsyncParsableCommand {
             Each line of the file is one job:
               {"type": "gaia.noop.v1", "key": "one", "payload": {}, "delay_ms": 5000}
             Optional: delay_ms, expires_at, expires_in_ms, deadline_ms, max_attempts, backoff, reply_to, correlation_id, \
-            subject, run, priority, group, group_failure, debounce_ms, debounce_max_ms, and \
+            subject, run, headers, priority, group, group_failure, debounce_ms, debounce_max_ms, and \
             "after": ["SUBSYSTEM/KEY"] for jobs that must succeed first. A line with \
             "cron": {"every": "30 7 * * mon-fri"} creates a schedule; the key is its name.
 

@@ -34,9 +34,13 @@ struct JobArguments: ParsableArguments {
     var correlationId: String?
     @Option(help: "The subject of the job, such as a customer.")
     var subject: String?
+    @Option(
+        help: ArgumentHelp("A text for the handler, such as tenant=acme. You can repeat this.", valueName: "name=value")
+    )
+    var header: [String] = []
 
     var isEmpty: Bool {
-        attempts == nil && priority == nil
+        attempts == nil && priority == nil && header.isEmpty
             && [deadline, expiresIn, debounce, debounceMax].allSatisfy { $0 == nil }
             && [group, groupFailure, backoff, replyTo, correlationId, subject, expiresAt].allSatisfy { $0 == nil }
     }
@@ -53,6 +57,12 @@ struct JobArguments: ParsableArguments {
         for (option, text) in [("--reply-to", replyTo), ("--correlation-id", correlationId), ("--subject", subject)] {
             if let flaw = text.flatMap(Job.flaw(inShortText:)) { throw ProcessFailure(.usage, "\(option) \(flaw)") }
         }
+        for text in header {
+            guard let equals = text.firstIndex(of: "="),
+                job.headers.updateValue(String(text[equals...].dropFirst()), forKey: String(text[..<equals])) == nil
+            else { throw ProcessFailure(.usage, "--header must be NAME=VALUE, and each name can occur once") }
+        }
+        if let flaw = JobHeaders.flaw(in: job.headers) { throw ProcessFailure(.usage, "--header: \(flaw)") }
         (job.deadline, job.attemptsMax) = (deadline, attempts)
         (job.replyTo, job.correlationID, job.subject) = (replyTo, correlationId, subject)
         do {

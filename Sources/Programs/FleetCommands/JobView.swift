@@ -62,6 +62,7 @@ package struct JobView {
             members["details_removed"] == nil
             ? "hidden; it needs the grant read:\(self["type"])" : "removed by retention, with the output, steps and log"
         add("payload", members["payload"].map { Self.excerpt($0.text) } ?? absence)
+        add("headers", members["headers"].map { Self.excerpt($0.text) })
         add("output", members["output"].map { Self.excerpt($0.text) })
         add("output", members["output_error"].map { "not stored: \($0.plain)" })
         lines += list("steps", count: "step_count", rest: "; see: \(shell: "gaia job steps \(identity)")") {

@@ -252,7 +252,8 @@ struct AttemptChildTasksTests {
         let task = ObservedValue<Task<Void, any Error>?>(nil)
         defer { task.value?.cancel() }
         let outcome = try await ScriptedSteps().run(patience: testTimeout) { context in
-            let started = hasContext ? Task { try await Self.request(context) } : Task { try await Mailer().sendLater() }
+            let started =
+                hasContext ? Task { try await Self.request(context) } : Task { try await Mailer().sendLater() }
             task.update { $0 = started }
             defer { if hasContext { started.cancel() } }
             return try await context.signal(JobSignal<Int>("answer"))

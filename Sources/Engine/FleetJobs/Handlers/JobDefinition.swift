@@ -101,6 +101,11 @@ public struct JobContext: Sendable {
     public let subject: String?
     /// The name of the job's run, if it has one. The jobs that it enqueues or calls inherit it.
     public let run: String?
+    /// The job's ``JobOptions/headers``. Whoever may send the job can choose them, like its payload.
+    public let headers: [String: String]
+    /// The job's parameters as JSON. A handler gets them decoded, so this is for middleware.
+    public var payload: RawJSON { RawJSON(unchecked: payloadText) }
+    private let payloadText: String
     /// The W3C trace context to pass on to services that the handler calls. If the worker sends traces, it names the worker's
     /// span; otherwise it is the producer's.
     public let traceparent: String?
@@ -184,7 +189,7 @@ public struct JobContext: Sendable {
     ///   - withLog: called by ``logger``.
     package init(
         type: JobType, key: String, attempt: Int, token: Int64, subject: String?, traceparent: String?,
-        run: String? = nil, revisions: RawJSON? = nil,
+        run: String? = nil, headers: [String: String] = [:], payload: String = "{}", revisions: RawJSON? = nil,
         locks: any JobLocks = InMemoryLocks(), limits: any JobLimits = InMemoryLimits(),
         workflows: (any JobWorkflows)? = nil, steps: AttemptSteps? = nil,
         senderCheck: @escaping SenderCheck = { _, _, _ in nil },
@@ -205,6 +210,8 @@ public struct JobContext: Sendable {
         self.token = token
         self.subject = subject
         self.run = run
+        self.headers = headers
+        self.payloadText = payload
         self.revisions = revisions
         self.traceparent = traceparent
         self.locks = locks

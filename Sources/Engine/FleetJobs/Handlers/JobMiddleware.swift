@@ -14,7 +14,7 @@ public protocol JobMiddleware: Sendable {
     /// Called for each attempt, in the handler's task and within its timeout. An error that you throw counts as the handler's.
     ///
     /// - Parameters:
-    ///   - context: the job and its attempt.
+    ///   - context: the job and its attempt, with its `payload` and `headers`.
     ///   - next: runs the handler and returns its output. It throws ``JobSuspension`` if the job continues later, also to retry a step.
     ///     If the output cannot be written as JSON, it returns `null`, and the job succeeds without an output.
     /// - Returns: the output of the job.

@@ -33,6 +33,8 @@ public struct Job: Sendable, Equatable {
     package var group: JobGroup?
     /// The name of the run that the job belongs to. The jobs that it enqueues or calls inherit it, unless they are debounced.
     package var run: String?
+    /// See ``JobHeaders``.
+    package var headers: [String: String] = [:]
     /// How long to wait before the job runs. This and `after` are not part of a job's message: only a ``JobDocument`` has them.
     package var delay: Duration?
     /// The jobs that it waits for.
@@ -61,7 +63,7 @@ public struct Job: Sendable, Equatable {
         type: JobType, key: String, payload: [UInt8], replyTo: String? = nil, correlationID: String? = nil,
         subject: String? = nil, traceparent: String? = nil, deadline: Duration? = nil, attemptsMax: Int? = nil,
         backoff: Backoff? = nil, priority: Int = 0, group: JobGroup? = nil,
-        run: String? = nil, producer: String? = nil
+        run: String? = nil, headers: [String: String] = [:], producer: String? = nil
     ) {
         self.type = type
         self.key = key
@@ -76,6 +78,7 @@ public struct Job: Sendable, Equatable {
         self.priority = priority
         self.group = group
         self.run = run
+        self.headers = headers
         self.producer = producer
     }
 
@@ -191,6 +194,7 @@ extension JobFailure {
             json.member("attempt", attempt)
             json.member("worker", worker)
             if let step { json.member("step", step) }
+            if let traceback { json.member("traceback", traceback) }
         }.text
     }
 }

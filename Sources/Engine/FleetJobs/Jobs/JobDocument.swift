@@ -13,7 +13,7 @@ import Foundation
 /// ```
 ///
 /// `type`, `key` and `payload` are required. Optional: `delay_ms`, `expires_at` or `expires_in_ms`, `deadline_ms`, `max_attempts`, `reply_to`,
-/// `correlation_id`, `subject`, `run`, `backoff` (see ``Backoff``), `after` (see ``Upstream``), `priority`, and
+/// `correlation_id`, `subject`, `run`, `headers`, `backoff` (see ``Backoff``), `after` (see ``Upstream``), `priority`, and
 /// `group`, `group_failure`, `debounce_ms` and `debounce_max_ms` (see ``JobGroup``). Unknown members are an error, so that a misspelt name is noticed.
 ///
 /// With `cron` (see ``JobSchedule``) it is a schedule, and the key is the schedule's name. Each time it is due, it creates a job
@@ -49,10 +49,13 @@ public struct JobDocument: Sendable, Equatable {
     /// expiry, because the leader cannot end a job that is only in a queue.
     package var isDirect: Bool { isImmediate && !job.needsBacklog && job.expiry == nil }
 
-    /// What is wrong with the priority or the group, also in combination with `after` and `cron`, or nil.
+    /// What is wrong with the priority, the group or the times, also in combination with `after` and `cron`, or nil.
     package var flawInOrder: String? {
         if cron != nil, job.group?.debounce != nil {
             return "a schedule cannot have a debounce; remove it, and set the overlap to 'skip' instead"
+        }
+        if let cron, cron.expression.intervalSeconds != nil, cron.zone != "UTC" {
+            return "an interval has no time zone; remove the zone, or use a cron expression such as '0 */6 * * *'"
         }
         return job.flawInOrder ?? after.flaw(inOrderOf: job)
     }
@@ -117,6 +120,9 @@ public struct JobDocument: Sendable, Equatable {
             attemptsMax: try fields.integer("max_attempts", 1...RetryPolicy.attemptsCeiling), backoff: backoff,
             run: try fields.string("run"))
         if let flaw = Job.flaw(inRun: job.run) { throw InvalidJobDocument(flaw) }
+        if let text = fields["headers"] {
+            job.headers = try JobHeaders.read(RawJSON(unchecked: String(Substring(text))))
+        }
         job.expiry = try JobExpiry(
             at: fields.string("expires_at"),
             after: fields.integer("expires_in_ms", 1...delayMax).map { .milliseconds($0) })
@@ -164,7 +170,7 @@ public struct JobDocument: Sendable, Equatable {
     private static let names = [
         "type", "key", "payload", "delay_ms", "deadline_ms", "max_attempts", "reply_to", "correlation_id", "subject",
         "backoff", "priority", "group", "group_failure", "debounce_ms", "debounce_max_ms", "cron", "after",
-        "run", "expires_at", "expires_in_ms",
+        "run", "expires_at", "expires_in_ms", "headers",
     ]
 }
 
@@ -200,6 +206,7 @@ extension JobDocument {
             if let correlationID = job.correlationID { text.member("correlation_id", correlationID) }
             if let subject = job.subject { text.member("subject", subject) }
             if let run = job.run { text.member("run", run) }
+            if let headers = JobHeaders.text(job.headers) { text.member("headers", json: headers) }
             if hasSender, let producer = job.producer { text.member("sender", producer) }
             if let backoff = job.backoff { text.member("backoff", backoff.description) }
             if hasPriority || job.priority != 0 { text.member("priority", job.priority) }

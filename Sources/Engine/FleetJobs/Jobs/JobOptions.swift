@@ -38,17 +38,21 @@ public struct JobOptions: Sendable, Equatable {
     public var replyTo: String?
     /// Copied into the result, in place of the key. A client's `send` takes it only in a transaction.
     public var correlationID: String?
+    /// Texts that travel beside the payload, such as `["tenant": "acme"]`. Handlers and middleware read them in ``JobContext/headers``.
+    /// A job can have 32, with 4,096 bytes in all. A name has ASCII letters, digits, `-`, `_` and `.`. A child does not inherit them.
+    public var headers: [String: String]
 
     /// Creates options. They are checked when the job is sent.
     public init(
         delay: Duration? = nil, expiry: JobExpiry? = nil, deadline: Duration? = nil, attemptsMax: Int? = nil,
         backoff: Backoff? = nil, priority: Int? = nil, group: JobGroup? = nil, subject: String? = nil,
-        run: String? = nil, after: [Upstream] = [], replyTo: String? = nil, correlationID: String? = nil
+        run: String? = nil, after: [Upstream] = [], replyTo: String? = nil, correlationID: String? = nil,
+        headers: [String: String] = [:]
     ) {
         (self.delay, self.deadline, self.attemptsMax) = (delay, deadline, attemptsMax)
         (self.backoff, self.subject, self.after) = (backoff, subject, after)
         (self.priority, self.group, self.run, self.expiry) = (priority, group, run, expiry)
-        (self.replyTo, self.correlationID) = (replyTo, correlationID)
+        (self.replyTo, self.correlationID, self.headers) = (replyTo, correlationID, headers)
     }
 }
 
@@ -82,13 +86,13 @@ extension Job {
                 delay: delay, expiry: expiry, deadline: deadline, attemptsMax: attemptsMax, backoff: backoff,
                 priority: priorityMark.isSet || priority != 0 ? priority : nil, group: group, subject: subject,
                 run: run,
-                after: after, replyTo: replyTo, correlationID: correlationID)
+                after: after, replyTo: replyTo, correlationID: correlationID, headers: headers)
         }
         set {
             (delay, expiry, deadline) = (newValue.delay, newValue.expiry, newValue.deadline)
             (attemptsMax, backoff, group) = (newValue.attemptsMax, newValue.backoff, newValue.group)
             (subject, run, after) = (newValue.subject, newValue.run, newValue.after)
-            (replyTo, correlationID) = (newValue.replyTo, newValue.correlationID)
+            (replyTo, correlationID, headers) = (newValue.replyTo, newValue.correlationID, newValue.headers)
             priority = newValue.priority ?? 0
             priorityMark.isSet = newValue.priority != nil
         }

@@ -37,6 +37,16 @@ public struct JobSchedule<Parameters: JobParameters>: Sendable {
             )
         }
     }
+
+    /// Describes a schedule that ticks at an interval of whole seconds, from a second to 366 days. The ticks are the multiples of the
+    /// interval since 1970, so `.seconds(15)` ticks at each full minute, and 15, 30 and 45 seconds later.
+    public init(
+        _ name: String, every interval: Duration, _ parameters: Parameters, catchUp: CronCatchUp = .last,
+        overlap: CronOverlap = .allow, options: JobOptions = JobOptions()
+    ) {
+        let expression = "@every \(Backoff.text(interval))"
+        self.init(name, cron: expression, parameters, catchUp: catchUp, overlap: overlap, options: options)
+    }
 }
 
 extension JobContext {
@@ -50,7 +60,9 @@ extension JobContext {
         guard parts.count >= 3, parts[0].elementsEqual("cron".utf8), let time = parts.last,
             time.last == UInt8(ascii: "Z")
         else { return nil }
-        return RFC3339.date(String(decoding: time.dropLast(), as: UTF8.self) + ":00Z")
+        // Only the ticks of an interval have seconds.
+        let text = String(decoding: time.dropLast(), as: UTF8.self)
+        return RFC3339.date(text + "Z") ?? RFC3339.date(text + ":00Z")
     }
 }
 

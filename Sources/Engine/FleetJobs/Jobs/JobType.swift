@@ -1,7 +1,7 @@
 /// The name of a job type in messages, such as `api.request.v1`.
 ///
-/// A name has two or more parts, separated by dots. Each part starts with a letter and consists of lower-case letters, digits and
-/// hyphens. The last part is `v` and a number. The first part is the subsystem; all types of a subsystem share its queue.
+/// A name has two or more parts, separated by dots. Each part starts with a letter and consists of lower-case letters, digits,
+/// hyphens and underscores. The last part is `v` and a number. The first part is the subsystem; all types of a subsystem share its queue.
 public struct JobType: Sendable, Hashable, CustomStringConvertible, ExpressibleByStringLiteral {
     /// The whole name.
     public let name: String
@@ -52,7 +52,7 @@ public struct JobType: Sendable, Hashable, CustomStringConvertible, ExpressibleB
 
     private static func isPart(_ part: Substring.UTF8View) -> Bool {
         guard let first = part.first, isLetter(first) else { return false }
-        return part.allSatisfy { isLetter($0) || isDigit($0) || $0 == UInt8(ascii: "-") }
+        return part.allSatisfy { isLetter($0) || isDigit($0) || $0 == UInt8(ascii: "-") || $0 == UInt8(ascii: "_") }
     }
     private static func isLetter(_ byte: UInt8) -> Bool { (UInt8(ascii: "a")...UInt8(ascii: "z")).contains(byte) }
     private static func isDigit(_ byte: UInt8) -> Bool { (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(byte) }
@@ -64,7 +64,7 @@ public struct JobTypeError: Error, Sendable, Equatable, CustomStringConvertible 
     package let name: String
     /// What went wrong, for people.
     public var description: String {
-        "'\(name)' is not a valid job type; write SUBSYSTEM.NAME.vN in lower-case letters, digits and hyphens, for example "
+        "'\(name)' is not a valid job type; write SUBSYSTEM.NAME.vN in lower-case letters, digits, hyphens and underscores, for example "
             + "api.request.v1. SUBSYSTEM can have at most \(JobType.subsystemBytesMax) characters and cannot be "
             + "'\(JobType.orderedLane)'"
     }

@@ -38,6 +38,8 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
     package private(set) var limitWait: LimitWait?
     /// The step that the error has come from, if any.
     package private(set) var step: String?
+    /// Where a handler in another language has raised it.
+    private(set) var traceback: String?
     /// Whether it was made from a cancellation. The code cannot tell, because a cancelled upstream job has the same code.
     private(set) var isFromCancellation = false
 
@@ -45,6 +47,7 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
     package static let messageCharactersMax = 2_000
     /// The longest code, in the same way.
     package static let codeCharactersMax = 200
+    private static let tracebackCharactersMax = 8_000
 
     /// The code is cut to 200 characters and the message to 2,000, and NUL becomes U+FFFD. An empty code becomes `error`.
     public init(_ kind: Kind, code: String, message: String) {
@@ -63,6 +66,14 @@ public struct JobFailure: Error, Sendable, Equatable, CustomStringConvertible {
     package func from(step: String?) -> JobFailure {
         var failure = self
         failure.step = step?.repaired(lengthMax: Self.codeCharactersMax + StepUndo.prefix.count)
+        return failure
+    }
+
+    /// Keeps the end of a long traceback, because that has the place of the error.
+    package func with(traceback: String?) -> JobFailure {
+        var failure = self
+        let limit = Self.tracebackCharactersMax
+        failure.traceback = traceback.map { String($0.unicodeScalars.suffix(limit)).repaired(lengthMax: limit) }
         return failure
     }
 

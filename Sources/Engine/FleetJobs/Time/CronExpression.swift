@@ -4,9 +4,14 @@
 /// the week can have names (`jan`, `mon`). Sunday is 0 or 7. If both the day of the month and the day of the week are restricted,
 /// a day has to match only one of them, as in Vixie cron (crontab(5)). `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly`
 /// work too.
+///
+/// `@every 10s` is an interval, with the unit `s`, `m`, `h` or `d`. Its ticks are its multiples since 1970, in UTC. So they do not drift,
+/// and do not depend on when the schedule was set.
 package struct CronExpression: Sendable, Equatable, CustomStringConvertible {
     /// The expression as text.
     package let description: String
+    /// Nil unless it is an interval. The fields then match every minute.
+    package let intervalSeconds: Int?
     private let minutes: Set<Int>
     private let hours: Set<Int>
     private let days: Set<Int>
@@ -27,7 +32,9 @@ package struct CronExpression: Sendable, Equatable, CustomStringConvertible {
             "@hourly": "0 * * * *", "@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@weekly": "0 0 * * 0",
             "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *",
         ]
-        let fields = (macros[text.lowercased()] ?? text).split(separator: " ").map { $0.lowercased() }
+        intervalSeconds = try Self.interval(in: text)
+        let fields = (intervalSeconds == nil ? macros[text.lowercased()] ?? text : "* * * * *").split(separator: " ")
+            .map { $0.lowercased() }
         guard fields.count == 5 else {
             throw InvalidCronExpression(text: text, problem: "it has \(fields.count) fields instead of five")
         }
@@ -52,10 +59,25 @@ package struct CronExpression: Sendable, Equatable, CustomStringConvertible {
         isEveryDay = fields[2].hasPrefix("*")
         isEveryWeekday = fields[4].hasPrefix("*")
         isEveryHour = hours.count == 24
-        description = text
+        description = intervalSeconds.map { "@every \(Backoff.text(.seconds($0)))" } ?? text
         guard next(after: CivilMinute(year: 2_024, month: 1)) != nil else {
             throw InvalidCronExpression(text: text, problem: "no date matches it")
         }
+    }
+
+    private static func interval(in text: String) throws(InvalidCronExpression) -> Int? {
+        let words = text.lowercased().split(separator: " ")
+        guard words.first == "@every" else { return nil }
+        guard words.count == 2, let time = Backoff.duration(String(words[1])), time.milliseconds % 1_000 == 0,
+            .seconds(1) ... .days(366) ~= time
+        else { throw InvalidCronExpression(text: text, problem: "an interval must be whole seconds, from 1s to 366d") }
+        return Int(time.milliseconds / 1_000)
+    }
+
+    /// The first tick after `time`. Nil if there is none.
+    package func nextTick(after time: LocalTime) -> LocalTime? {
+        if let intervalSeconds { return LocalTime(seconds: (time.seconds / intervalSeconds + 1) * intervalSeconds) }
+        return next(after: CivilMinute(secondsSince1970: time.seconds)).map { LocalTime(seconds: $0.secondsSince1970) }
     }
 
     /// The first matching minute after `time`, in local time. Nil if there is none.
@@ -83,6 +105,7 @@ package struct CronExpression: Sendable, Equatable, CustomStringConvertible {
         (minutes, hours, days, months, weekdays) == (
             other.minutes, other.hours, other.days, other.months, other.weekdays
         )
+            && intervalSeconds == other.intervalSeconds
             && (isEveryDay || isEveryWeekday) == (other.isEveryDay || other.isEveryWeekday)
     }
 
@@ -121,12 +144,38 @@ package struct CronExpression: Sendable, Equatable, CustomStringConvertible {
     }
 }
 
+/// What the clocks of a schedule's time zone show, to the second.
+package struct LocalTime: Sendable, Comparable, CustomStringConvertible {
+    /// Since 1970, as if the time were in UTC.
+    fileprivate let seconds: Int
+
+    fileprivate init(seconds: Int) { self.seconds = seconds }
+
+    /// Reads `2024-03-31 02:30:10`.
+    package init?(_ text: String) {
+        guard let minute = CivilMinute(text),
+            let second = text.split(separator: ":").dropFirst(2).first.flatMap({ Int($0) })
+        else { return nil }
+        seconds = minute.secondsSince1970 + second
+    }
+
+    /// Such as `2024-03-31 02:30:10`. A whole minute has no seconds.
+    package var description: String {
+        let minute = CivilMinute(secondsSince1970: seconds)
+        let second = seconds - minute.secondsSince1970
+        return second == 0 ? minute.description : "\(minute):\(second < 10 ? "0" : "")\(second)"
+    }
+
+    package static func < (one: LocalTime, other: LocalTime) -> Bool { one.seconds < other.seconds }
+}
+
 /// A text is not a valid cron expression.
 package struct InvalidCronExpression: Error, Sendable, Equatable, CustomStringConvertible {
     package let text: String
     let problem: String
     /// What went wrong, for people.
     package var description: String {
-        "'\(text)' is not a valid cron expression: \(problem); write MINUTE HOUR DAY MONTH WEEKDAY, as in '30 7 * * mon-fri'"
+        "'\(text)' is not a valid cron expression: \(problem); write MINUTE HOUR DAY MONTH WEEKDAY, as in '30 7 * * mon-fri', "
+            + "or an interval such as '@every 10s'"
     }
 }

@@ -113,7 +113,8 @@ extension FleetStore {
             groups: requests.map { $0.job.group?.name }, groupSkips: requests.map { $0.job.group?.onFailure == .skip },
             debounces: requests.map { $0.job.group?.debounce?.quietTime },
             debouncesMax: requests.map { $0.job.group?.debounce?.delayMax }, delays: requests.map { $0.delay },
-            expiresAts: requests.map { $0.job.expiry.map { PostgresTimestamp(milliseconds: $0.time) } })
+            expiresAts: requests.map { $0.job.expiry.map { PostgresTimestamp(milliseconds: $0.time) } },
+            headers: requests.map { JobHeaders.text($0.job.headers) })
         return store.before(
             SQL.admitStored(subsystems: subsystems, keys: keys, replyTos: replyTos, correlationIDs: correlationIDs))
     }
@@ -153,7 +154,7 @@ extension FleetStore {
                 backoff: row.backoff.flatMap { try? Backoff(parsing: $0) },
                 priority: row.priority,
                 group: row.groupName.map { JobGroup($0, onFailure: row.groupSkips ? .skip : .block) },
-                run: row.run, producer: row.producer)
+                run: row.run, headers: JobHeaders.stored(row.headers), producer: row.producer)
             return TakenJob(
                 delivery: BacklogDelivery(row.identity, takenAt: row.takenAt), job: job, isNew: row.isNew, age: row.age,
                 wasAbandoned: row.wasAbandoned)

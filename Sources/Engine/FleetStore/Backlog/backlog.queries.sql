@@ -2,7 +2,7 @@
 
 -- name: storeJobs :many
 -- null: @reply_tos[], @correlation_ids[], @subjects[], @traceparents[], @producers[], @backoffs[], @published_ats[], @deadlines_ms[]
--- null: @runs[], @groups[], @debounces_ms[], @debounces_max_ms[], @delays_ms[], @expires_ats[], refusal
+-- null: @runs[], @groups[], @debounces_ms[], @debounces_max_ms[], @delays_ms[], @expires_ats[], @headers[], refusal
 -- Stores delivered jobs, and locks those that are stored already. Returns the jobs that are new or can start, and those that we refuse.
 -- We refuse a new job that would expire during its delay, or that has a priority or group in a subsystem whose mode is not 'fair'.
 with arrived as materialized (
@@ -15,9 +15,9 @@ with arrived as materialized (
         @subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @reply_tos::text[], @correlation_ids::text[],
         @subjects::text[], @traceparents::text[], @producers::text[], @attempts_max::int4[], @repeatable::bool[], @backoffs::text[],
         @published_ats::timestamptz[], @deadlines_ms::int8[], @runs::text[], @priorities::int4[], @groups::text[], @group_skips::bool[],
-        @debounces_ms::int8[], @debounces_max_ms::int8[], @delays_ms::int8[], @expires_ats::timestamptz[]
+        @debounces_ms::int8[], @debounces_max_ms::int8[], @delays_ms::int8[], @expires_ats::timestamptz[], @headers::text[]
     ) as given (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
-        published_at, deadline_ms, run, priority, group_name, group_skips, debounce_ms, debounce_max_ms, delay_ms, expires_at)
+        published_at, deadline_ms, run, priority, group_name, group_skips, debounce_ms, debounce_max_ms, delay_ms, expires_at, headers)
     cross join lateral (select now() + gaia.from_ms(delay_ms) as not_before) delayed
 ), inserted as (
     select subsystem, key from gaia.insert_jobs((
@@ -28,7 +28,7 @@ with arrived as materialized (
             traceparent => traceparent, producer => producer, run => run, attempts_max => attempts_max, repeatable => repeatable,
             backoff => backoff, deadline => gaia.from_ms(deadline_ms), expires_at => expires_at, priority => priority,
             group_name => group_name, group_skips => group_skips, debounce => gaia.from_ms(debounce_ms),
-            debounce_max => gaia.from_ms(debounce_max_ms)))
+            debounce_max => gaia.from_ms(debounce_max_ms), headers => headers::jsonb))
         from arrived where refusal is null
     ), locks_stored => true)
 ), repeated as (
@@ -59,12 +59,13 @@ from gaia.pick(
     requests => @requests::text[], wanted => @wanted::int4[], lacks => @lacks::text[]);
 
 -- name: takenJobs :many
--- null: reply_to, correlation_id, subject, traceparent, producer, backoff, group_name, run
+-- null: reply_to, correlation_id, subject, traceparent, producer, backoff, group_name, run, headers
 -- not null: taken_at
 -- Returns the jobs that were picked for one request of a worker, in starting order.
 select entry.subsystem, entry.key, taken_at, job.type, payload, reply_to, correlation_id, job.subject, traceparent, producer,
     backoff, job.priority, job.group_name, group_skips, claimed_at is null as is_new,
-    greatest(0, date_part('epoch', now() - greatest(since, retried_at, due_at)) * 1000)::int8 as age_ms, run, was_abandoned
+    greatest(0, date_part('epoch', now() - greatest(since, retried_at, due_at)) * 1000)::int8 as age_ms, run, was_abandoned,
+    headers::text as headers
 from gaia.backlog entry, gaia.job_by_key(entry.subsystem, entry.key) job
 where entry.worker = @worker and entry.epoch = @epoch and request = @request
 order by taken_at, entry.priority desc, turn;

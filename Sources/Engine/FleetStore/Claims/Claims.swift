@@ -31,7 +31,7 @@ package struct ClaimRequest: Sendable {
     var isStored: Bool
 
     /// Whether `SQL.claimNew` is likely to claim it.
-    fileprivate var isPlain: Bool { !isStored && job.run == nil && job.deadline == nil }
+    fileprivate var isPlain: Bool { !isStored && job.run == nil && job.deadline == nil && job.headers.isEmpty }
 
     package init(
         job: Job, payload: String, attemptsMax: Int, isRepeatable: Bool = true, publishedAt: Int64? = nil,
@@ -90,6 +90,8 @@ package struct Ownership: Sendable, Equatable {
     package let wait: Duration?
     /// `gaia.job.revisions`: what changes the idempotency keys of the job and its steps.
     package let revisions: RawJSON?
+    /// Those of the stored job. A repeat's message can have others.
+    package let headers: [String: String]
     /// Why the job was cancelled, if it runs only to undo its steps.
     package let undoReason: String?
 
@@ -102,7 +104,7 @@ package struct Ownership: Sendable, Equatable {
     package init(
         token: Int64, attempt: Int, attemptsMax: Int, remaining: Duration?, age: Duration = .zero, crashes: Int = 0,
         hasSteps: Bool = false, run: String? = nil, wait: Duration? = nil, revisions: RawJSON? = nil,
-        undoReason: String? = nil
+        undoReason: String? = nil, headers: [String: String] = [:]
     ) {
         self.token = token
         self.attempt = attempt
@@ -115,6 +117,7 @@ package struct Ownership: Sendable, Equatable {
         self.wait = wait
         self.revisions = revisions
         self.undoReason = undoReason
+        self.headers = headers
     }
 }
 
@@ -190,6 +193,7 @@ extension FleetStore {
             repeatable: requests.map { $0.isRepeatable }, backoffs: requests.map { $0.job.backoff?.description },
             publishedAts: requests.map { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) },
             deadlines: requests.map { $0.job.deadline }, runs: requests.map { $0.job.run },
+            headers: requests.map { JobHeaders.text($0.job.headers) },
             lostTokens: requests.map { lostTokens[$0.job.identity] })
         return Self.answers(to: requests, in: try await lockingJobs(query)) { try Self.claimed($0, $1.job) }
     }
@@ -225,7 +229,7 @@ extension FleetStore {
                 token: row.token, attempt: row.attempt, attemptsMax: row.attemptsMax, remaining: row.deadline,
                 age: row.age, crashes: row.crashes, hasSteps: row.hasSteps, run: row.run,
                 wait: row.waitUs.map { .microseconds($0) }, revisions: try row.revisions.map { try RawJSON($0) },
-                undoReason: row.undoReason))
+                undoReason: row.undoReason, headers: JobHeaders.stored(row.headers)))
     }
 
     /// Like ``classify(_:by:)``, but compares only the text of payloads.

@@ -19,9 +19,10 @@ language sql immutable as $$ select (extract(epoch from span) * 1000)::bigint $$
 create or replace function gaia.text_hash(value text) returns bytea
 language sql stable as $$ select sha256(convert_to(value, 'UTF8')) $$;
 
--- Returns a job's last error for its published result, without the internal fields 'at', 'claimed_at', 'release', 'lost' and 'step'.
+-- Returns a job's last error for its published result, without the internal fields 'at', 'claimed_at', 'release', 'lost', 'step'
+-- and 'traceback'.
 create or replace function gaia.result_error(errors jsonb) returns jsonb
-language sql immutable as $$ select (errors -> -1) - array['at', 'claimed_at', 'release', 'lost', 'step'] $$;
+language sql immutable as $$ select (errors -> -1) - array['at', 'claimed_at', 'release', 'lost', 'step', 'traceback'] $$;
 
 -- Returns the note that says why a job has succeeded without an output, or null. For example, its handler has returned NaN. The note is
 -- the job's last error, and has a kind that no failure can have: see `UnstorableOutput`.

@@ -14,14 +14,14 @@ create or replace function gaia.enqueue(
     correlation_id text default null, subject text default null, max_attempts integer default 0,
     deadline interval default null, backoff text default null, priority integer default 0,
     group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
-    run text default null, expires_at timestamptz default null, traceparent text default null
+    run text default null, expires_at timestamptz default null, traceparent text default null, headers jsonb default null
 ) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 #variable_conflict use_variable
 declare
     answer pg_catalog.text := gaia.enqueue_known(
         type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, priority, group_name,
-        group_failure, debounce, debounce_max, run, expires_at, traceparent);
+        group_failure, debounce, debounce_max, run, expires_at, traceparent, headers);
     refusal pg_catalog.record;
 begin
     -- We check only now that the type is known, so that a malformed type gets its more precise error. Raising rolls back the new job.
@@ -94,6 +94,27 @@ begin
     end if;
 end $$;
 
+-- Raises an error unless these are valid headers of a job. `JobHeaders` in Swift has the same rules.
+create or replace function gaia.check_headers(headers jsonb) returns void
+language plpgsql immutable as $$
+declare
+    flaw pg_catalog.text := 'the headers must be an object of strings, such as {"tenant": "acme"}';
+begin
+    if jsonb_typeof(headers) = 'object' then
+        select case
+            when bool_or(jsonb_typeof(value) <> 'string') then flaw
+            when count(*) > 32 or sum(octet_length(name) + octet_length(value #>> '{}')) > 4096
+                then 'a job can have 32 headers with 4096 bytes in all; put more data into its payload'
+            when bool_or(name collate "C" !~ '^[A-Za-z0-9_.-]{1,100}$')
+                then 'the name of a header must be 1 to 100 ASCII letters, digits, hyphens, underscores and dots'
+            when bool_or(value #>> '{}' ~ '[\x01-\x1f\x7f]') then 'the value of a header must be printable text' end
+        into flaw from jsonb_each(headers) as header (name, value);
+    end if;
+    if flaw is not null then
+        raise exception '%', flaw using errcode = 'invalid_parameter_value';
+    end if;
+end $$;
+
 -- Adds a queue that gets the job's result, now or when the job ends. We do not lock the job, because the caller's transaction can be long.
 create or replace function gaia.add_waiter(the_subsystem text, the_key text, the_queue text, the_id text) returns void
 language plpgsql as $$
@@ -109,7 +130,7 @@ create or replace function gaia.enqueue_known(
     correlation_id text default null, subject text default null, max_attempts integer default 0,
     deadline interval default null, backoff text default null, priority integer default 0,
     group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
-    run text default null, expires_at timestamptz default null, traceparent text default null
+    run text default null, expires_at timestamptz default null, traceparent text default null, headers jsonb default null
 ) returns text
 language plpgsql as $$
 #variable_conflict use_variable
@@ -122,10 +143,10 @@ declare
     existing gaia.job;
     is_same boolean;
 begin
-    if type is null or type !~ '^[a-z][a-z0-9-]*(\.[a-z][a-z0-9-]*)*\.v[0-9]+$' or octet_length(type) > 120
+    if type is null or type !~ '^[a-z][a-z0-9_-]*(\.[a-z][a-z0-9_-]*)*\.v[0-9]+$' or octet_length(type) > 120
         or octet_length(the_subsystem) > 40 or the_subsystem = 'ordered' then
         raise exception '''%'' is not a job type', type using errcode = 'invalid_parameter_value',
-            hint = 'write it as SUBSYSTEM.NAME.vN in lower-case letters, digits and hyphens, as in api.request.v1';
+            hint = 'write it as SUBSYSTEM.NAME.vN in lower-case letters, digits, hyphens and underscores, as in api.request.v1';
     end if;
     if key is null or octet_length(key) not between 1 and 200 or key ~ '[\x01-\x1f\x7f]' then
         raise exception 'the idempotency key must be 1 to 200 bytes of printable text'
@@ -152,6 +173,9 @@ begin
         raise exception '''%'' is not a valid backoff', backoff using errcode = 'invalid_parameter_value',
             hint = 'examples: exponential 1s 10m, linear 30s 10m, fixed 5s, schedule 1s 30s 5m';
     end if;
+    if headers is not null then
+        perform gaia.check_headers(headers);
+    end if;
     if run is not null then
         perform gaia.check_run(run);
         if debounce is not null then
@@ -176,7 +200,7 @@ begin
             producer => the_producer, sender => case when is_application then 'sql ' || gaia.caller() end, run => run,
             attempts_max => max_attempts, backoff => backoff, deadline => deadline, expires_at => expires_at,
             priority => priority, group_name => group_name, group_skips => group_failure is not distinct from 'skip',
-            debounce => debounce, debounce_max => debounce_max)]) stored;
+            debounce => debounce, debounce_max => debounce_max, headers => nullif(headers, '{}'))]) stored;
         exit when made;
         continue when gaia.free_keys(array[the_subsystem], array[key]) > 0;
         select * into existing from gaia.job where job.subsystem = the_subsystem and job.key = key;

@@ -3,7 +3,7 @@
 -- name: schedule :many
 -- returns: JobIdentity
 -- null: @reply_tos[], @correlation_ids[], @subjects[], @traceparents[], @producers[], @deadlines_ms[], @backoffs[], @groups[]
--- null: @debounces_ms[], @debounces_max_ms[], @runs[], @expires_ats[]
+-- null: @debounces_ms[], @debounces_max_ms[], @runs[], @expires_ats[], @headers[]
 -- Stores new jobs, each with a row in gaia.scheduled_job. Skips a job if its key is taken, if it would expire during its delay, or if it
 -- has a priority or a group but its subsystem is not in the mode 'fair'.
 -- A 0 in @attempts_max means the type's own limit.
@@ -12,10 +12,10 @@ with wanted as (
         @subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @reply_tos::text[], @correlation_ids::text[],
         @subjects::text[], @traceparents::text[], @producers::text[], @attempts_max::int4[], @delays_ms::int8[], @deadlines_ms::int8[],
         @backoffs::text[], @priorities::int4[], @groups::text[], @group_skips::bool[], @debounces_ms::int8[], @debounces_max_ms::int8[],
-        @runs::text[], @expires_ats::timestamptz[], @expires_in_delay::bool[]
+        @runs::text[], @expires_ats::timestamptz[], @expires_in_delay::bool[], @headers::text[]
     ) with ordinality as given (
         subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, delay_ms, deadline_ms,
-        backoff, priority, group_name, group_skips, debounce_ms, debounce_max_ms, run, expires_at, expires_in_delay, number)
+        backoff, priority, group_name, group_skips, debounce_ms, debounce_max_ms, run, expires_at, expires_in_delay, headers, number)
     where (priority = 0 and group_name is null or gaia.is_fair(subsystem)) and not expires_in_delay
 ), made as (
     select subsystem, key, not_before from gaia.insert_jobs(array(
@@ -24,7 +24,8 @@ with wanted as (
             payload_hash => gaia.text_hash(payload), reply_to => reply_to, correlation_id => correlation_id, subject => subject,
             traceparent => traceparent, producer => producer, run => run, attempts_max => attempts_max, backoff => backoff,
             deadline => gaia.from_ms(deadline_ms), expires_at => expires_at, priority => priority, group_name => group_name,
-            group_skips => group_skips, debounce => gaia.from_ms(debounce_ms), debounce_max => gaia.from_ms(debounce_max_ms))
+            group_skips => group_skips, debounce => gaia.from_ms(debounce_ms), debounce_max => gaia.from_ms(debounce_max_ms),
+            headers => headers::jsonb)
         from wanted))
 ), listed as (
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)

@@ -21,6 +21,8 @@ package struct JobRecord: Sendable {
     package let workerID: Int64?
     package let release: String?
     package internal(set) var payload: String
+    /// JSON text, or nil if it has none.
+    package internal(set) var headers: String?
     package internal(set) var replyTo: String?
     package internal(set) var correlationID: String?
     package internal(set) var subject: String?

@@ -77,9 +77,9 @@ extension JobRecord {
         record.level = level
         if level == .masked {
             (record.payload, record.output) = (ViewerMask.json(payload), output.map(ViewerMask.json))
-            record.progress = progress.map(ViewerMask.json)
+            (record.progress, record.headers) = (progress.map(ViewerMask.json), headers.map(ViewerMask.json))
         } else if level < .masked {
-            (record.payload, record.output, record.progress) = ("null", nil, nil)
+            (record.payload, record.output, record.progress, record.headers) = ("null", nil, nil, nil)
             (record.subject, record.groupName, record.producer, record.replyTo, record.correlationID) = (
                 nil, nil, nil, nil, nil
             )
@@ -87,12 +87,12 @@ extension JobRecord {
         guard level < .whole else { return record }
         // The kinds, codes and times of its errors stay. `try?`: an error that cannot be read is left out.
         let errors = RawJSON(unchecked: errors).elements?.compactMap { error -> String? in
-            let message = error["message"]?.string.flatMap(level.shown) ?? ViewerMask.hidden
-            let step = error["step"]?.string.map { level.shown($0) ?? ViewerMask.hidden }
-            let texts: JSONValue =
-                step.map { .object(["message": .string(message), "step": .string($0)]) }
-                ?? .object(["message": .string(message)])
-            return try? error.setting(RawJSON(unchecked: texts.text())).text
+            let texts = JSONWriter.object { json in
+                for name in ["message", "step", "traceback"] where error[name] != nil {
+                    json.member(named: name, error[name]?.string.flatMap(level.shown) ?? ViewerMask.hidden)
+                }
+            }
+            return try? error.setting(RawJSON(unchecked: texts.text)).text
         }
         record.errors = "[\((errors ?? []).joined(separator: ","))]"
         return record

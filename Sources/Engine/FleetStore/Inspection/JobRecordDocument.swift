@@ -38,6 +38,7 @@ extension JobRecord {
         } else if level >= .masked {
             json.member("payload", json: payload)
         }
+        if let headers { json.member("headers", json: headers) }
         if let output { json.member("output", json: output) }
         add("output_error", outputError)
         if level >= .masked { json.member("errors", json: errors) }

@@ -40,10 +40,10 @@ language sql immutable as $$
 $$;
 
 -- Appends an error to a job's list of errors. A job can fail without end, for example if it is throttled every minute, and each update
--- copies the whole list. So we keep at most 50 errors: the first one and the latest 49.
+-- copies the whole list. So we keep at most 50 errors: the first one and the latest 49. Only the last five keep a traceback.
 create or replace function gaia.with_error(errors jsonb, error jsonb) returns jsonb
 language sql immutable as $$
-    select case when jsonb_array_length(errors) < 50 then errors || error else (errors - 1) || error end
+    select case when jsonb_array_length(errors) < 50 then errors || error else (errors - 1) || error end #- '{-6,traceback}'
 $$;
 
 -- Returns why the job's run was cancelled, or null if no cancellation applies to the job. `strict` skips the call for a job without a run.

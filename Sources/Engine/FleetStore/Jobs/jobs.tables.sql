@@ -15,6 +15,9 @@ create type gaia.job_error as (kind text, code text, message text, attempt integ
 create type gaia.end_reason as enum ('expired', 'deadline', 'cycle', 'undecodable-step', 'not-needed', 'withdrawn', 'erased', 'other');
 -- A text that fits into a property of an AMQP message.
 create domain gaia.short_string as text check (octet_length(value) <= 255);
+-- Named texts that travel beside a job's payload, such as {"tenant": "acme"}. gaia.check_headers has their limits.
+create domain gaia.headers as jsonb check (
+    jsonb_typeof(value) = 'object' and not jsonb_path_exists(value, 'strict $.* ? (@.type() != "string")', silent => true));
 
 -- One row for each job. Its state and claim change with every attempt, so we index neither, and leave free space in each page. An update
 -- can then stay on its page. To find the jobs that are due, we use gaia.scheduled_job.
@@ -59,6 +62,8 @@ create table gaia.job (
     payload text not null,
     -- SHA-256 of the payload, to compare repeats. Null until the payload is normalised; until then nobody can claim the job.
     payload_hash bytea,
+    -- Null if it has none. A repeat with other headers is the same job, and does not change them.
+    headers gaia.headers,
     reply_to gaia.short_string,
     correlation_id gaia.short_string,
     subject gaia.short_string,
@@ -222,7 +227,7 @@ create table gaia.uncounted_end (
 -- A job that is about to be stored: see inserting.functions.sql. Each field becomes the column of gaia.job that has the same name.
 create type gaia.new_job as (
     subsystem text, key text, type text, payload text, payload_hash bytea,
-    reply_to text, correlation_id text, subject text, traceparent text, producer text, sender text, run text,
+    reply_to text, correlation_id text, subject text, traceparent text, producer text, sender text, run text, headers jsonb,
     attempts_max integer, repeatable boolean, backoff text, deadline interval, expires_at timestamptz,
     priority integer, group_name text, group_skips boolean, debounce interval, debounce_max interval,
     state text, not_before timestamptz, queued_at timestamptz,

@@ -100,7 +100,7 @@ extension FleetStore {
             job: Job(
                 type: type, key: identity.key, payload: Array(payload.utf8), replyTo: row.replyTo,
                 correlationID: row.correlationID, subject: row.subject, traceparent: row.traceparent,
-                backoff: backoff, run: row.run, producer: row.producer),
+                backoff: backoff, run: row.run, headers: JobHeaders.stored(row.headers), producer: row.producer),
             dueAt: row.dueAt, reason: row.reason, isForBacklog: row.isForBacklog,
             needsNormalising: needsNormalising, flaw: flaw)
     }
@@ -292,6 +292,6 @@ extension FleetStore {
             debounces: requests.map { $0.job.group?.debounce?.quietTime },
             debouncesMax: requests.map { $0.job.group?.debounce?.delayMax }, runs: requests.map { $0.job.run },
             expiresAts: requests.map { $0.job.expiry.map { PostgresTimestamp(milliseconds: $0.time) } },
-            expiresInDelay: requests.map(\.expiresInDelay))
+            expiresInDelay: requests.map(\.expiresInDelay), headers: requests.map { JobHeaders.text($0.job.headers) })
     }
 }

@@ -47,7 +47,7 @@ where key = any (array(select key from named union all select key from due)) and
   and exists (select from gaia.leader where term = @term);
 
 -- name: due :many
--- null: type, payload, reply_to, correlation_id, subject, traceparent, producer, backoff, needs_normalising, bytes, run
+-- null: type, payload, reply_to, correlation_id, subject, traceparent, producer, backoff, needs_normalising, bytes, run, headers
 -- Returns the scheduled jobs that are due, oldest first. That includes rows whose job is missing, or they would stay due for ever. We skip
 -- jobs that another transaction has locked: an application can hold such locks for long, and those jobs would fill every batch.
 -- @payload_bytes_max: of a longer payload from SQL we return only the beginning.
@@ -85,7 +85,7 @@ select due.subsystem, due.key, due.due_at, due.reason, job.type,
     case when starts_with(job.producer, 'cron ') then job.producer else coalesce(job.sender, job.producer) end as producer, job.backoff,
     case when job.key is not null then job.payload_hash is null end as needs_normalising,
     case when job.payload_hash is null then gaia.payload_size(job.payload, @payload_bytes_max::int8)
-        else octet_length(job.payload) end as bytes, due.is_for_backlog, job.run
+        else octet_length(job.payload) end as bytes, due.is_for_backlog, job.run, job.headers::text as headers
 from due left join gaia.job_by_key(due.subsystem, due.key) job on true
 order by due.due_at;
 

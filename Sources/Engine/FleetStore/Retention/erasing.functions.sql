@@ -3,9 +3,9 @@
 -- An id is first added to gaia.erased_person. From then on gaia.screen_job removes that person from every job that is written.
 -- So erasing a stored job means writing it again, and a job that was still in a queue is erased when it arrives.
 
--- Blanks the message of an error. It also removes the name of its step, because a handler can build that from a person's id.
+-- Blanks the message of an error. It also removes its traceback, and the name of its step, which a handler can build from a person's id.
 create or replace function gaia.without_message(error jsonb) returns jsonb
-language sql immutable as $$ select error - 'step' || '{"message": "(erased)"}' $$;
+language sql immutable as $$ select error - 'step' - 'traceback' || '{"message": "(erased)"}' $$;
 
 create or replace function gaia.without_messages(errors jsonb) returns jsonb
 language sql immutable as $$
@@ -77,6 +77,7 @@ begin
         end if;
         if rest is null then
             new.subject := null;
+            new.headers := null;
             new.producer := null;
             new.parent_subsystem := null;
             new.parent_key := null;

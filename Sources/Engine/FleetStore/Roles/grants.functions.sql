@@ -246,7 +246,7 @@ end $$;
 create or replace function gaia.require_lock_grant(name text) returns void
 language plpgsql stable as $$
 declare
-    the_subsystem constant pg_catalog.text := substring(name collate "C" from '^([a-z][a-z0-9-]*)/');
+    the_subsystem constant pg_catalog.text := substring(name collate "C" from '^([a-z][a-z0-9_-]*)/');
 begin
     if gaia.has_grant('lock', name) then
         return;
@@ -263,9 +263,9 @@ language sql immutable as $$
         when kind <> all (kinds) then 'a role can have ' || array_to_string(kinds, ', ') || ' and *'
         when scope = '' or octet_length(given) > 300 or given ~ '[\x01-\x20\x7f]' then 'write KIND:SCOPE, up to 300 bytes without spaces'
         when scope = '*' then null
-        when kind = 'work' then case when scope !~ '^[a-z][a-z0-9-]*$' then 'its scope must be a subsystem or *' end
+        when kind = 'work' then case when scope !~ '^[a-z][a-z0-9_-]*$' then 'its scope must be a subsystem or *' end
         when kind in ('enqueue', 'read', 'signal') then case
-            when scope !~ '^[a-z][a-z0-9-]*((\.[a-z][a-z0-9-]*)*\.v[0-9]+)?$' then 'its scope must be a subsystem, a job type or *' end
+            when scope !~ '^[a-z][a-z0-9_-]*((\.[a-z][a-z0-9_-]*)*\.v[0-9]+)?$' then 'its scope must be a subsystem, a job type or *' end
         when scope ~ '\*.' then 'a * can stand only at the end'
         when kind in ('read-file', 'write-file') and (gaia.normal_path(scope) is distinct from scope or scope ~ '^[^:]*:$')
             then 'write ROOT:PATH without ., .. and extra slashes, or ROOT:* for a whole root' end

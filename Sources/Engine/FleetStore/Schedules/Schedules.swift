@@ -46,6 +46,8 @@ package struct CronSchedule: Sendable {
             && given.map { $0.map { ExactText($0) } } == stored.map { $0.map { ExactText($0) } }
             && (job.attemptsMax, job.deadline) == (record.attemptsMax, record.deadline)
             && job.priority == record.priority && job.group == record.group && job.expiry?.duration == record.expiresIn
+            && JobHeaders.text(job.headers).map { ExactText($0) }
+                == JobHeaders.text(JobHeaders.stored(record.headers)).map { ExactText($0) }
     }
 }
 
@@ -71,6 +73,8 @@ package struct CronRecord: Sendable {
     package let skipped: Int
     /// How many runs have failed since the last one that succeeded, among those that ``ScheduledRun`` keeps.
     package let failures: Int
+    /// JSON text, or nil if its jobs have none.
+    package let headers: String?
 
     /// `paused`, `invalid`, `overdue`, `failing`, `waiting` or `active`.
     package var state: String {
@@ -235,7 +239,7 @@ extension FleetStore {
                     backoff: job.backoff?.description, priority: job.priority, groupName: job.group?.name,
                     groupSkips: job.group?.onFailure == .skip, debounce: job.group?.debounce?.quietTime,
                     debounceMax: job.group?.debounce?.delayMax, expiresIn: job.expiry?.duration, sender: sender,
-                    movesTicks: movesTicks))
+                    headers: JobHeaders.text(job.headers), movesTicks: movesTicks))
             return CronPutAnswer(isChanged: true, nextAt: row.nextAt.iso8601, isPaused: row.paused, skipped: skipped)
         }
     }
@@ -243,13 +247,13 @@ extension FleetStore {
     /// The local time of the next tick, if the schedule were added now.
     ///
     /// - Throws: ``UnknownZone``; `InvalidJobDocument` if its options need another mode.
-    package func firstTick(of schedule: CronSchedule) async throws -> CivilMinute {
+    package func firstTick(of schedule: CronSchedule) async throws -> LocalTime {
         let (job, cron) = (schedule.job, schedule.cron)
         if job.needsBacklog, try await !knownTypes().fairSubsystems.contains(job.type.subsystem) {
             throw InvalidJobDocument(job.modeRefusal)
         }
-        guard let text = try await pool.execute(SQL.zoneNow(zone: cron.zone)), let now = CivilMinute(text),
-            let first = cron.expression.next(after: now)
+        guard let text = try await pool.execute(SQL.zoneNow(zone: cron.zone)), let now = LocalTime(text),
+            let first = cron.expression.nextTick(after: now)
         else { throw UnknownZone(zone: cron.zone, closest: try await zone(like: cron.zone)) }
         return first
     }

@@ -10,7 +10,7 @@ package struct DueTick: Sendable {
     fileprivate let expression: CronExpression
     fileprivate let zone: String
     fileprivate let at: PostgresTimestamp
-    private let tick, now: CivilMinute
+    private let tick, now: LocalTime
     fileprivate let catchUp: CronCatchUp
     /// The job of an earlier run that it waits for.
     fileprivate let waitsFor: String?
@@ -25,9 +25,9 @@ package struct DueTick: Sendable {
 
     /// - Throws: ``InvalidSchedule``.
     fileprivate init(_ row: SQL.CronDueRow) throws {
-        func time(_ text: String?) throws -> CivilMinute {
+        func time(_ text: String?) throws -> LocalTime {
             // Null if the database does not know the zone, or no longer.
-            guard let time = text.flatMap({ CivilMinute($0) }) else {
+            guard let time = text.flatMap({ LocalTime($0) }) else {
                 throw InvalidSchedule(name: row.name, reason: "its time zone is unknown, or its time is invalid")
             }
             return time
@@ -47,9 +47,9 @@ package struct DueTick: Sendable {
 
     /// The local times of the ticks after this one, up to the first that is not due.
     fileprivate func following(atMost limit: Int) throws -> [String] {
-        var times: [CivilMinute] = []
+        var times: [LocalTime] = []
         repeat {
-            guard let next = expression.next(after: times.last ?? tick) else {
+            guard let next = expression.nextTick(after: times.last ?? tick) else {
                 throw InvalidSchedule(name: name, reason: "it has no further tick")
             }
             times.append(next)

@@ -1,16 +1,23 @@
 -- Schedules: when they tick, and which job a tick creates.
 
+-- Whether a schedule ticks at an interval, such as '@every 10s', and not at the minutes of a cron expression.
+create or replace function gaia.is_interval(expression text) returns boolean
+language sql immutable as $$ select starts_with(expression, '@every') $$;
+
 -- Each schedule, with the figures that its alarms need, and its durations in milliseconds.
 create or replace view gaia.cron_status as
 select case when paused then 0 else greatest(0, extract(epoch from now() - greatest(next_at, checked_at))) end::float8 as late_seconds,
     -- True if a tick has waited an hour for an earlier job. With catch_up 'all', ticks pile up unskipped, so `is_skipping` misses this.
     waits_for is not null and next_at < now() - interval '1 hour' as is_behind,
     -- Whether the latest skipped tick should raise an alarm. One case: no pause caused the skip, and the schedule has created no job since.
-    -- The other case: we skipped the tick within the last hour, with the reason 'missed' or 'key-taken'.
+    -- The other case: we skipped the tick within the last hour, with the reason 'missed' or 'key-taken'. A short interval misses
+    -- ticks at each change of the leader, so those count only if the leader came a minute late.
     not paused and skipped > 0 and coalesce((
         select reason <> 'paused' and tick > coalesce(cron.last_at, '-infinity')
-            or reason in ('missed', 'key-taken') and at > now() - interval '1 hour'
-        from gaia.cron_skip where name = cron.name order by tick desc limit 1), false) as is_skipping,
+            or reason in ('missed', 'key-taken') and at > now() - interval '1 hour' and (
+                reason = 'key-taken' or not gaia.is_interval(expression) or exists (
+                    select from gaia.cron_skip where name = cron.name and at = latest.at and tick <= at - interval '1 minute'))
+        from gaia.cron_skip latest where name = cron.name order by tick desc limit 1), false) as is_skipping,
     -- The number of failed runs since the last success. A run does not count if an operator has dropped its failed jobs.
     (select count(*) from gaia.cron_result
         where name = cron.name and state = 'failed' and not is_given_up and at > coalesce((
@@ -109,7 +116,7 @@ begin
     perform from gaia.insert_jobs(array[gaia.new_job(
         the_subsystem, the_key, schedule.type, schedule.payload, state => 'scheduled', not_before => now(),
         reply_to => schedule.reply_to, correlation_id => schedule.correlation_id, subject => schedule.subject,
-        producer => the_producer, sender => schedule.sender, run => the_key,
+        producer => the_producer, sender => schedule.sender, run => the_key, headers => schedule.headers,
         attempts_max => schedule.attempts_max, backoff => schedule.backoff, deadline => schedule.deadline,
         expires_at => the_tick + schedule.expires_in, priority => schedule.priority, group_name => schedule.group_name,
         group_skips => schedule.group_skips, debounce => schedule.debounce, debounce_max => schedule.debounce_max)]);
@@ -223,7 +230,8 @@ declare
     schedule gaia.cron;
     the_tick constant timestamptz := ticks[1];
     predecessor text;
-    the_key text := 'cron/' || the_name || '/' || to_char(the_tick at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI"Z"');
+    the_key text := 'cron/' || the_name || '/' || to_char(
+        the_tick at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI' || case when gaia.is_interval(the_expression) then ':SS"Z"' else '"Z"' end);
     the_job text;
     is_created boolean;
 begin

@@ -5,8 +5,8 @@
 -- Locks and returns the due schedules, with their zones' local times. The schedule that has waited longest for the leader comes first, so
 -- that one with many due ticks cannot starve the others.
 select name, expression, zone, type, catch_up, next_at, waits_for, next_at <= now() as is_due,
-    to_char(gaia.zone_time(next_at, zone), 'YYYY-MM-DD HH24:MI') as local_tick,
-    to_char(gaia.zone_time(now(), zone), 'YYYY-MM-DD HH24:MI') as local_now
+    to_char(gaia.zone_time(next_at, zone), 'YYYY-MM-DD HH24:MI:SS') as local_tick,
+    to_char(gaia.zone_time(now(), zone), 'YYYY-MM-DD HH24:MI:SS') as local_now
 from gaia.cron
 where next_at <= now() and not paused
   and (retry_at is null or retry_at <= now()
@@ -34,24 +34,25 @@ select gaia.judge_cron_runs(@term);
 
 -- name: cronPut :one
 -- null: @reply_to, @correlation_id, @subject, @deadline_ms, @backoff, @group_name, @debounce_ms, @debounce_max_ms, @expires_in_ms
+-- null: @headers
 -- Adds or changes a schedule. If its times change (@moves_ticks), we reset its next tick. If the leader had paused the schedule because of
 -- a fault, we resume it. A pause by an operator stays.
 -- @first_tick is a local time.
 insert into gaia.cron (
     name, expression, zone, type, payload, catch_up, overlap, next_at, reply_to, correlation_id, subject, attempts_max, deadline,
-    backoff, priority, group_name, group_skips, debounce, debounce_max, expires_in, sender)
+    backoff, priority, group_name, group_skips, debounce, debounce_max, expires_in, sender, headers)
 values (
     @name, @expression, @zone, @type, @payload, @catch_up, @overlap,
     gaia.cron_moment(now(), @zone, @first_tick::text::timestamp, @is_hourly), @reply_to, @correlation_id, @subject, @attempts_max,
     gaia.from_ms(@deadline_ms), @backoff, @priority::int4, @group_name, @group_skips, gaia.from_ms(@debounce_ms),
-    gaia.from_ms(@debounce_max_ms), gaia.from_ms(@expires_in_ms), @sender)
+    gaia.from_ms(@debounce_max_ms), gaia.from_ms(@expires_in_ms), @sender, @headers::text::jsonb)
 on conflict (name) do update
 set expression = excluded.expression, zone = excluded.zone, type = excluded.type, payload = excluded.payload,
     catch_up = excluded.catch_up, overlap = excluded.overlap, reply_to = excluded.reply_to,
     correlation_id = excluded.correlation_id, subject = excluded.subject, attempts_max = excluded.attempts_max,
     deadline = excluded.deadline, backoff = excluded.backoff, priority = excluded.priority,
     group_name = excluded.group_name, group_skips = excluded.group_skips, debounce = excluded.debounce,
-    debounce_max = excluded.debounce_max, expires_in = excluded.expires_in, sender = excluded.sender,
+    debounce_max = excluded.debounce_max, expires_in = excluded.expires_in, sender = excluded.sender, headers = excluded.headers,
     next_at = case when @moves_ticks then excluded.next_at else cron.next_at end,
     waits_for = case when not @moves_ticks and excluded.overlap = 'wait' then cron.waits_for end,
     retry_at = null,
@@ -73,8 +74,8 @@ select name from gaia.cron where sender = @sender and type = any (@types::text[]
 -- null: local_tick, local_now
 -- Locks a schedule, and returns its settings with the next tick and the current time in its zone.
 select name, expression, zone, type, catch_up, next_at, waits_for, next_at <= now() as is_due,
-    to_char(gaia.zone_time(next_at, zone), 'YYYY-MM-DD HH24:MI') as local_tick,
-    to_char(gaia.zone_time(now(), zone), 'YYYY-MM-DD HH24:MI') as local_now
+    to_char(gaia.zone_time(next_at, zone), 'YYYY-MM-DD HH24:MI:SS') as local_tick,
+    to_char(gaia.zone_time(now(), zone), 'YYYY-MM-DD HH24:MI:SS') as local_now
 from gaia.cron
 where name = @name
 for no key update;
@@ -90,10 +91,10 @@ where cron.name = @name;
 -- name: cronShow :optional
 -- returns: CronRecord
 -- null: reply_to, correlation_id, subject, backoff, attempts_max, deadline_ms, expires_in_ms, group_name, debounce_ms, debounce_max_ms
--- null: fault, last_at, waits_for
+-- null: fault, last_at, waits_for, headers
 select name, expression, zone, type, payload, catch_up, overlap, reply_to, correlation_id, subject, backoff,
     nullif(attempts_max, 0) as attempts_max, deadline_ms, expires_in_ms, priority, group_name, group_skips, debounce_ms, debounce_max_ms,
-    paused, fault, next_at, last_at, waits_for, late_seconds, skipped, failures
+    paused, fault, next_at, last_at, waits_for, late_seconds, skipped, failures, headers::text as headers
 from gaia.cron_status where name = @name;
 
 -- name: cronSkips :many
@@ -121,10 +122,10 @@ limit @limit;
 -- name: cronPage :many
 -- returns: CronRecord
 -- null: reply_to, correlation_id, subject, backoff, attempts_max, deadline_ms, expires_in_ms, group_name, debounce_ms, debounce_max_ms
--- null: fault, last_at, waits_for
+-- null: fault, last_at, waits_for, headers
 select name, expression, zone, type, payload, catch_up, overlap, reply_to, correlation_id, subject, backoff,
     nullif(attempts_max, 0) as attempts_max, deadline_ms, expires_in_ms, priority, group_name, group_skips, debounce_ms, debounce_max_ms,
-    paused, fault, next_at, last_at, waits_for, late_seconds, skipped, failures
+    paused, fault, next_at, last_at, waits_for, late_seconds, skipped, failures, headers::text as headers
 from gaia.cron_status where name > @after order by name limit @limit;
 
 -- name: cronRemove :count
@@ -146,7 +147,7 @@ where name = @name;
 
 -- name: zoneNow :optional
 -- The local time of a zone. No row if there is no such zone.
-select to_char(now() at time zone name, 'YYYY-MM-DD HH24:MI') as local_now from pg_timezone_names where name = @zone limit 1;
+select to_char(now() at time zone name, 'YYYY-MM-DD HH24:MI:SS') as local_now from pg_timezone_names where name = @zone limit 1;
 
 -- name: zoneNames :many
 -- The time zones that the database knows.

@@ -11,6 +11,7 @@ create table gaia.cron (
     zone text not null,
     type text not null,
     payload text not null,
+    headers gaia.headers,
     reply_to text,
     correlation_id text,
     subject text,

@@ -96,7 +96,7 @@ create table gaia.subsystem (
 -- A type that a worker has, or had, a handler for.
 create table gaia.job_type (
     name text primary key check (
-        name ~ '^[a-z][a-z0-9-]*(\.[a-z][a-z0-9-]*)*\.v[0-9]+$' and length(name) <= 120
+        name ~ '^[a-z][a-z0-9_-]*(\.[a-z][a-z0-9_-]*)*\.v[0-9]+$' and length(name) <= 120
         and length(split_part(name, '.', 1)) <= 40 and split_part(name, '.', 1) <> 'ordered'),
     summary text not null,
     -- The JSON Schema of its payload.

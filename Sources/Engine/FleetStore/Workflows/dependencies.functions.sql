@@ -173,7 +173,7 @@ create or replace function gaia.enqueue_after(
     correlation_id text default null, subject text default null, max_attempts integer default 0,
     deadline interval default null, backoff text default null, priority integer default 0,
     group_name text default null, group_failure text default null, debounce interval default null, debounce_max interval default null,
-    run text default null, expires_at timestamptz default null, traceparent text default null
+    run text default null, expires_at timestamptz default null, traceparent text default null, headers jsonb default null
 ) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp
 -- Force index lookups, as FleetStore.keyed does: the caller's session may have planned these statements when the tables were empty.
@@ -192,7 +192,7 @@ begin
     end if;
     select entry into flawed
     from jsonb_array_elements(after) entry, lateral (select coalesce(entry ->> 'job', entry #>> '{}') as job) named
-    where (job ~ '^[a-z][a-z0-9-]*/[^\x01-\x1f\x7f]+$' and job !~ '^ordered/' and strpos(job, '/') <= 41
+    where (job ~ '^[a-z][a-z0-9_-]*/[^\x01-\x1f\x7f]+$' and job !~ '^ordered/' and strpos(job, '/') <= 41
         and octet_length(job) - strpos(job, '/') <= 200
         and case jsonb_typeof(entry) when 'object'
             then entry - 'job' - 'always' - 'on_failure' = '{}' and coalesce(jsonb_typeof(entry -> 'always'), 'boolean') = 'boolean'
@@ -211,7 +211,7 @@ begin
     end if;
     answer := gaia.enqueue(
         type, payload, key, delay, reply_to, correlation_id, subject, max_attempts, deadline, backoff, priority, group_name,
-        group_failure, debounce, debounce_max, run, expires_at, traceparent);
+        group_failure, debounce, debounce_max, run, expires_at, traceparent, headers);
     if after = '[]' then
         return answer;
     elsif debounce is not null then
@@ -243,7 +243,7 @@ begin
     select * into job from jsonb_to_record(document::jsonb) as given (
         type text, key text, payload jsonb, after jsonb, delay_ms int8, deadline_ms int8, expires_at timestamptz, expires_in_ms int8,
         reply_to text, correlation_id text, subject text, max_attempts integer, backoff text, priority integer, "group" text,
-        group_failure text, debounce_ms int8, debounce_max_ms int8, run text, traceparent text);
+        group_failure text, debounce_ms int8, debounce_max_ms int8, run text, traceparent text, headers jsonb);
     select name into unknown_member from jsonb_object_keys(document::jsonb) name where not to_jsonb(job) ? name limit 1;
     if found then
         raise exception 'a job in a transaction cannot have the member %', unknown_member using errcode = 'invalid_parameter_value';
@@ -258,12 +258,12 @@ begin
         return gaia.enqueue(
             job.type, job.payload, job.key, delay, job.reply_to, job.correlation_id, job.subject, coalesce(job.max_attempts, 0),
             job.deadline_ms * ms, job.backoff, coalesce(job.priority, 0), job."group", job.group_failure, job.debounce_ms * ms,
-            job.debounce_max_ms * ms, job.run, job.expires_at, job.traceparent);
+            job.debounce_max_ms * ms, job.run, job.expires_at, job.traceparent, job.headers);
     end if;
     return gaia.enqueue_after(
         job.after, job.type, job.payload, job.key, delay, job.reply_to, job.correlation_id, job.subject, coalesce(job.max_attempts, 0),
         job.deadline_ms * ms, job.backoff, coalesce(job.priority, 0), job."group", job.group_failure, job.debounce_ms * ms,
-        job.debounce_max_ms * ms, job.run, job.expires_at, job.traceparent);
+        job.debounce_max_ms * ms, job.run, job.expires_at, job.traceparent, job.headers);
 end $$;
 
 -- Enqueues `jobs`, a JSON list, for the running parent job `the_key`. If `next_key` names a follow-up job, that job waits for them too.
@@ -334,7 +334,8 @@ begin
             coalesce((child ->> 'priority')::integer, 0), child ->> 'group', child ->> 'group_failure',
             gaia.from_ms((child ->> 'debounce_ms')::bigint), gaia.from_ms((child ->> 'debounce_max_ms')::bigint),
             coalesce(child ->> 'run', case when not child ? 'debounce_ms' then parent.run end),
-            coalesce((child ->> 'expires_at')::timestamptz, now() + gaia.from_ms((child ->> 'expires_in_ms')::bigint))
+            coalesce((child ->> 'expires_at')::timestamptz, now() + gaia.from_ms((child ->> 'expires_in_ms')::bigint)),
+            headers => child -> 'headers'
         ) = 'scheduled' then
             update gaia.job
             set parent_subsystem = the_subsystem, parent_key = the_key, parent_created_at = parent.created_at,

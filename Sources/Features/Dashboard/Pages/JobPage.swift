@@ -138,7 +138,7 @@ extension DashboardPages {
             ("Priority", text(record.priority == 0 ? nil : String(record.priority))),
             ("Group", text(record.group?.name)), ("Replaced by", replacement),
             ("Run", record.run.map { HTML.link(toRun: $0) }),
-            ("Backoff", text(record.backoff)),
+            ("Headers", text(record.headers)), ("Backoff", text(record.backoff)),
             ("Producer", text(record.producer)), ("Reply to", text(record.replyTo)),
             ("Correlation id", text(record.correlationID)),
             ("Fencing token", text(String(record.token))), ("Trace", trace(record)),

@@ -36,7 +36,7 @@ select coalesce((
         'step_key_suffix', gaia.revision_suffix(revisions, '/'),
         'attempt', attempt, 'max_attempts', attempts_max, 'claim_limit_ms', coalesce(claim_limits -> subsystem, '600000'),
         'deadline_ms', gaia.to_ms(deadline_at - claimed_at), 'subject', subject, 'group', group_name,
-        'traceparent', traceparent, 'progress', progress - 'at', 'run', run,
+        'traceparent', traceparent, 'progress', progress - 'at', 'run', run, 'headers', coalesce(headers, '{}'),
         'steps', coalesce(case when steps > 0 then gaia.claimed_steps(subsystem, key, readable) end, '{}')
     ), case when is_undoing then gaia.with_undo_reason(members, subsystem, key) else members end)
     order by taken_at, priority desc, turn)

@@ -101,7 +101,10 @@ package struct PullCredential: Sendable {
     var scopeLines: String { scopes.joined(separator: "\n") }
 
     /// Whether a grant allows a subsystem, for any name of a worker.
-    func allows(_ subsystem: String) -> Bool { scopes.contains { $0 == "*" || $0.prefix { $0 != "@" } == subsystem } }
+    func allows(_ subsystem: String) -> Bool { scopes.contains("*") || names(subsystem) }
+
+    /// Whether a grant other than `work:*` does.
+    func names(_ subsystem: String) -> Bool { scopes.contains { $0.prefix { $0 != "@" } == subsystem } }
 
     /// The subsystems that the grants name for a worker. If there are none, those for other names, so that the error names a grant.
     func subsystems(of worker: String) -> [String] {

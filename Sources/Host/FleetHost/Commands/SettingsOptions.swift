@@ -65,7 +65,7 @@ extension FleetConfiguration {
 package func subsystemName(_ text: String) throws -> String {
     if JobType.isSubsystem(text) { return text }
     throw ValidationError(
-        "'\(text)' is not a valid subsystem name: use lower-case letters, digits and hyphens. "
+        "'\(text)' is not a valid subsystem name: use lower-case letters, digits, hyphens and underscores. "
             + "It must start with a letter, can have at most \(JobType.subsystemBytesMax) characters, and cannot be 'ordered'."
     )
 }

@@ -110,7 +110,7 @@ func checkReason(_ reason: String?) throws {
 extension JSONSchema {
     static let pauseScope = JSONSchema.string(
         "A type, a subsystem, or `all` or `*` for the whole fleet.", length: 1...120,
-        pattern: #"^(\*|[a-z][a-z0-9-]*|([a-z][a-z0-9-]*\.)+v[0-9]+)$"#
+        pattern: #"^(\*|[a-z][a-z0-9_-]*|([a-z][a-z0-9_-]*\.)+v[0-9]+)$"#
     ).named("PauseScope")
     static let pauses = JSONSchema.of(ListPauses.Answer.self, ["pauses.scope": "`*` is the whole fleet."]).named(
         "Pauses")

@@ -22,7 +22,7 @@ package struct ScheduleView: Codable, Sendable {
     package let name, every, zone, catchUp, overlap, type, state, nextAt: String
     package let backoff, fault, waitsFor, lastAt: String?
     /// Nil if the caller cannot read the jobs of the type.
-    package let payload: RawJSON?
+    package let payload, headers: RawJSON?
     package let replyTo, correlationId, subject: String?
     package let deadlineMs, expiresInMs: Int64?
     package let maxAttempts: Int?
@@ -48,9 +48,9 @@ package struct ScheduleView: Codable, Sendable {
         (paused, skipped) = (record.paused, record.skipped)
         let level = context.access.level(of: record.type)
         let readable = level < .masked ? nil : record
-        payload = readable.map {
-            RawJSON(unchecked: level == .whole ? $0.payload : ViewerMask.json($0.payload))
-        }
+        func shown(_ json: String) -> RawJSON { RawJSON(unchecked: level == .whole ? json : ViewerMask.json(json)) }
+        payload = (readable?.payload).map(shown)
+        headers = JobHeaders.text(JobHeaders.stored(readable?.headers)).map(shown)
         (replyTo, correlationId, subject) = (readable?.replyTo, readable?.correlationID, readable?.subject)
         (priority, group, groupFailure) = (record.priority, readable?.group?.name, record.group?.onFailure.rawValue)
         expiresInMs = record.expiresIn?.milliseconds
@@ -74,7 +74,7 @@ package struct ScheduleView: Codable, Sendable {
             ("catch up", catchUp), ("overlap", overlap), ("skipped ticks", String(skipped)), ("type", type),
             ("expires in", time(expiresInMs)), ("deadline", time(deadlineMs)),
             ("attempts", maxAttempts.map { String($0) }), ("backoff", backoff),
-            ("reply to", replyTo), ("correlation id", correlationId), ("subject", subject),
+            ("reply to", replyTo), ("correlation id", correlationId), ("subject", subject), ("headers", headers?.text),
             ("priority", priority == 0 ? nil : String(priority)), ("group", group), ("group failure", groupFailure),
             ("debounce", time(debounceMs)), ("debounce max", time(debounceMaxMs)),
         ]
@@ -342,7 +342,7 @@ extension JSONSchema {
         [
             "catch_up": .choice(["skip", "last", "all"]), "overlap": .choice(["allow", "skip", "wait"]),
             "payload":
-                "For a private type, this, `reply_to`, `correlation_id`, `subject` and `group` need the grant `read:TYPE`.",
+                "For a private type, this, `headers`, `reply_to`, `correlation_id`, `subject` and `group` need the grant `read:TYPE`.",
             "group_failure": .groupFailure,
             "state": .choice(["active", "waiting", "failing", "overdue", "paused", "invalid"]),
             "fault": "Why the schedule is invalid.",

@@ -20,12 +20,13 @@ extension JSONSchema {
     // MARK: Members
 
     static let subsystem = JSONSchema.string(
-        "Lower-case letters, digits and hyphens. It starts with a letter and is not `ordered`.", length: 1...40,
-        pattern: "^[a-z][a-z0-9-]*$"
+        "Lower-case letters, digits, hyphens and underscores. It starts with a letter and is not `ordered`.",
+        length: 1...40,
+        pattern: "^[a-z][a-z0-9_-]*$"
     ).with("not", json: #"{"enum": ["ordered"]}"#).named("Subsystem")
     static let jobType = JSONSchema.string(
         "The job type, SUBSYSTEM.NAME.vN; `gaia types` lists the types that the fleet knows. Other types are rejected.",
-        length: 0...120, pattern: #"^(?!ordered\.)(?=[a-z0-9-]{1,40}\.)([a-z][a-z0-9-]*\.)+v[0-9]+$"#
+        length: 0...120, pattern: #"^(?!ordered\.)(?=[a-z0-9_-]{1,40}\.)([a-z][a-z0-9_-]*\.)+v[0-9]+$"#
     ).examples("gaia.noop.v1", "api.request.v1").named("Type")
     static let key = JSONSchema.line(
         "The idempotency key, unique within the subsystem. At most 200 bytes in UTF-8, no control characters.",
@@ -38,7 +39,7 @@ extension JSONSchema {
     static let shortText = JSONSchema.text("At most 255 bytes in UTF-8, no NUL.", length: 0...255).named("ShortText")
     static let milliseconds = JSONSchema.integer(in: 1...Int(JobDocument.delayMax.milliseconds)).named("Milliseconds")
     static let upstreamJob = JSONSchema.string(
-        "SUBSYSTEM/KEY.", pattern: #"^(?!ordered/)[a-z][a-z0-9-]{0,39}/[^\u0000-\u001f\u007f]{1,200}$"#
+        "SUBSYSTEM/KEY.", pattern: #"^(?!ordered/)[a-z][a-z0-9_-]{0,39}/[^\u0000-\u001f\u007f]{1,200}$"#
     ).examples("api/order-17").named("UpstreamJob")
     static let maxAttempts = JSONSchema.integer(
         "The maximum number of attempts. Each type has a default.", in: 1...1_000
@@ -63,9 +64,9 @@ extension JSONSchema {
     static let cron = JSONSchema.object(
         required: [
             "every": .string(
-                "Five fields: minute, hour, day of the month, month, day of the week; or @hourly, @daily, @weekly, @monthly, @yearly.",
+                "Five fields: minute, hour, day of the month, month, day of the week; or @hourly, @daily, @weekly, @monthly, @yearly; or an interval without a zone, such as `@every 10s`.",
                 pattern:
-                    "^ *(@(hourly|daily|midnight|weekly|monthly|yearly|annually)|[0-9A-Za-z*,/-]+( +[0-9A-Za-z*,/-]+){4}) *$",
+                    "^ *(@(hourly|daily|midnight|weekly|monthly|yearly|annually|every +[0-9]+[smhd])|[0-9A-Za-z*,/-]+( +[0-9A-Za-z*,/-]+){4}) *$",
                 format: "cron"
             ).examples("30 7 * * mon-fri")
         ],
@@ -102,6 +103,7 @@ extension JSONSchema {
             "reply_to": .shortText.described("A queue of the broker that gets the result."),
             "correlation_id": .shortText.described("Copied to the result."),
             "subject": .shortText.described("The user or group that the job is for."),
+            "headers": .headers,
             "run": .group.described(
                 "The name of the job's run. The jobs that it enqueues or calls inherit it. A user's token adds its prefix."
             ), "backoff": .backoff, "priority": .priority, "group": .group, "group_failure": .groupFailure,
@@ -134,6 +136,13 @@ extension JSONSchema {
         json: #"{"group_failure": ["group"], "debounce_ms": ["group"], "debounce_max_ms": ["debounce_ms"]}"#
     ).named("Job")
 
+    private static let headers = JSONSchema.map(
+        of: .string(pattern: #"^[^\u0000-\u001f\u007f]*$"#)
+    ).described(
+        "Texts for the handler and its hooks, such as a tenant, with \(JobHeaders.bytesMax) bytes in all. A repeat does not change them, and children do not inherit them."
+    ).with("maxProperties", json: "\(JobHeaders.countMax)").with(
+        "propertyNames", json: #"{"pattern": "\#(JobHeaders.namePattern)"}"#)
+
     package static let schedule = JSONSchema.object(
         "A schedule. The key is its name. If the same schedule exists, nothing changes and the status is `duplicate`. A changed schedule stays paused, and keeps its due ticks unless `every` or `zone` change. The other members apply to each of its jobs.",
         required: ["type": .jobType, "key": .scheduleName, "payload": .payload, "cron": .cron],
@@ -142,7 +151,7 @@ extension JSONSchema {
                 "A job that has not started this long after its tick is discarded."), "deadline_ms": .milliseconds,
             "backoff": .backoff, "priority": .priority, "group": .group, "group_failure": .groupFailure,
             "debounce_ms": .debounceTime, "debounce_max_ms": .debounceTime, "correlation_id": .shortText,
-            "max_attempts": .maxAttempts, "reply_to": .shortText, "subject": .shortText,
+            "max_attempts": .maxAttempts, "reply_to": .shortText, "subject": .shortText, "headers": .headers,
         ]
     ).closed.with(
         "dependentRequired",
@@ -163,7 +172,7 @@ extension JSONSchema {
     ]).named("EnqueueResults")
 
     package static let jobRecord = JSONSchema.object(
-        "The record of a job. Times are ISO 8601 in UTC. Without the grant `read:TYPE`, a private type has no payload, output, errors, progress, subject, group, producer, reply_to and correlation_id.",
+        "The record of a job. Times are ISO 8601 in UTC. Without the grant `read:TYPE`, a private type has no payload, headers, output, errors, progress, subject, group, producer, reply_to and correlation_id.",
         required: [
             "subsystem": .string(), "key": .string(), "type": .string(), "state": .jobState,
             "attempt": .integer(in: 0...Int.max),
@@ -193,7 +202,7 @@ extension JSONSchema {
                     optional: ["payload": .any(), "payload_start": .string(), "payload_bytes": .integer()]
                 ).closed, "The oldest 20 of them. A payload of more than 4,096 bytes has only its start and its size."),
             "worker": .string(), "release": .string("The release of the worker that has claimed it last."),
-            "subject": .string(), "producer": .string(), "reply_to": .string(),
+            "headers": .map(of: .string()), "subject": .string(), "producer": .string(), "reply_to": .string(),
             "correlation_id": .string(), "not_before": .string(),
             "expires_at": .string("Only until the job starts or ends."), "deadline_at": .string(),
             "queued_at": .string(
@@ -214,6 +223,7 @@ extension JSONSchema {
                     optional: [
                         "claimed_at": .string("When the attempt began."),
                         "release": .string("The release that ran it."),
+                        "traceback": .string("Where the error was raised. Only the last five errors keep it."),
                         "step": .string("The step that the error has come from, or that an operator has resolved."),
                     ]), "Failed attempts, oldest first."),
             "progress": .object(

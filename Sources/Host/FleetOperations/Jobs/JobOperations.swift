@@ -290,7 +290,7 @@ package struct ListFailures: FleetOperation {
         members: [
             "of": .string(
                 "A type, for only its causes; or a cause, for its subgroups.", length: 0...120,
-                pattern: #"^(d-[0-9a-f]{12}|(?!ordered\.)[a-z][a-z0-9-]{0,39}(\.[a-z][a-z0-9-]*)*\.v[0-9]+)$"#),
+                pattern: #"^(d-[0-9a-f]{12}|(?!ordered\.)[a-z][a-z0-9_-]{0,39}(\.[a-z][a-z0-9_-]*)*\.v[0-9]+)$"#),
             "offset": .integer(in: 0...25_000, default: 0), "limit": .integer(in: 1...100, default: 50),
         ],
         notes: [

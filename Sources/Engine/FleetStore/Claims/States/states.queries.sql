@@ -5,7 +5,7 @@
 
 -- name: claimNew :many
 -- null: @reply_tos[], @correlation_ids[], @subjects[], @traceparents[], @producers[], @backoffs[], @published_ats[], error, wait_us
--- Stores and claims new jobs that have no run and no deadline. This is the fast path: it skips jobs that are already stored, paused or
+-- Stores and claims new jobs that have no run, headers or deadline. This is the fast path: it skips jobs that are already stored, paused or
 -- cancelled, or whose keys were used before, and leaves them to `SQL.claim`. A job for an erased person is stored as cancelled, and is
 -- returned with its error.
 with claimer as materialized (select release from gaia.worker where id = @worker and epoch = @epoch and state <> 'gone')
@@ -32,7 +32,7 @@ returning subsystem, key, token, finished_at, gaia.result_error(errors)::text as
 
 -- name: claim :many
 -- null: @reply_tos[], @correlation_ids[], @subjects[], @traceparents[], @producers[], @backoffs[], @published_ats[], @deadlines_ms[]
--- null: @runs[], @lost_tokens[], deadline_ms, finished_at, error, run, wait_us, revisions, undo_reason
+-- null: @runs[], @headers[], @lost_tokens[], deadline_ms, finished_at, error, run, headers, wait_us, revisions, undo_reason
 -- Claims each job that is new, or that can start and need not wait in the backlog. A job that must not run, such as a cancelled one, is
 -- ended and returned with its final state. A job that we cannot claim is not returned, and the worker asks `SQL.classify` why. That needs
 -- a second statement, because this one cannot see changes that were committed after it began.
@@ -46,10 +46,10 @@ with claimer as materialized (
     from unnest(
         @subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @reply_tos::text[], @correlation_ids::text[],
         @subjects::text[], @traceparents::text[], @producers::text[], @attempts_max::int4[], @repeatable::bool[], @backoffs::text[],
-        @published_ats::timestamptz[], @deadlines_ms::int8[], @runs::text[], @lost_tokens::int8[]
+        @published_ats::timestamptz[], @deadlines_ms::int8[], @runs::text[], @headers::text[], @lost_tokens::int8[]
     ) as given (
         subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
-        published_at, deadline_ms, run, lost_token)
+        published_at, deadline_ms, run, headers, lost_token)
     cross join claimer
     left join gaia.job_by_key(given.subsystem, given.key) earlier on true
     -- Skip paused jobs, since the worker may not know of the pause yet. A batch that repeats lost claims ignores all pauses.
@@ -62,7 +62,7 @@ with claimer as materialized (
             payload_hash => gaia.text_hash(payload), reply_to => reply_to, correlation_id => correlation_id, subject => subject,
             traceparent => traceparent, producer => producer, run => run, attempts_max => attempts_max, repeatable => repeatable,
             backoff => backoff, deadline => gaia.from_ms(deadline_ms), queued_at => gaia.publish_time(published_at),
-            token => lowest_token, worker => @worker, epoch => @epoch, release => release,
+            token => lowest_token, worker => @worker, epoch => @epoch, release => release, headers => headers::jsonb,
             errors => case
                 when is_cancelled then jsonb_build_array(gaia.error_of(subsystem, key, 'cancelled', 0, null, run)) else '[]' end))
         from arrived, lateral (
@@ -85,7 +85,7 @@ with claimer as materialized (
         or gaia.is_takeable(job) and (job.token, job.created_at) = (earlier_token, earlier_created_at))
       and gaia.backlog_allows(known.subsystem, known.key, job.group_name, @worker, @epoch)
     returning job.subsystem, job.key, attempt, job.attempts_max, token, state, crashes, finished_at,
-        job.reply_to, job.correlation_id, job.run,
+        job.reply_to, job.correlation_id, job.run, job.headers::text,
         gaia.to_ms(deadline_at - now()) as deadline_ms, gaia.to_ms(now() - aged_from) as age_ms,
         case when state <> 'running' then gaia.result_error(errors)::text end as error,
         steps > 0 or steps_doubted as has_steps, revisions::text as revisions,
@@ -105,11 +105,12 @@ with claimer as materialized (
 )
 select subsystem, key, attempt, attempts_max, token, gaia.to_ms(deadline_at - now()) as deadline_ms, state, 0::int8 as age_ms,
     0::int2 as crashes, finished_at, case when state <> 'running' then gaia.result_error(errors)::text end as error, false as has_steps,
-    run, gaia.first_wait(now(), queued_at, now(), now()) as wait_us, revisions::text as revisions, null as undo_reason
+    run, gaia.first_wait(now(), queued_at, now(), now()) as wait_us, revisions::text as revisions, null as undo_reason,
+    headers::text as headers
 from inserted
 union all
 select subsystem, key, attempt, attempts_max, token, deadline_ms, state, age_ms, crashes, finished_at, error, has_steps, run, wait_us,
-    revisions, undo_reason
+    revisions, undo_reason, headers
 from stored
 -- A job that must wait for its children or wind down before it ends is not returned. `SQL.classify` then finds that it waits.
 where case state when 'queued' then gaia.end_unclaimed(subsystem, key) is null else true end;

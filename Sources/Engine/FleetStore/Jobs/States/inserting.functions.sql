@@ -11,7 +11,7 @@
 create or replace function gaia.new_job(
     subsystem text, key text, type text, payload text, state text, payload_hash bytea default null,
     reply_to text default null, correlation_id text default null, subject text default null, traceparent text default null,
-    producer text default null, sender text default null, run text default null,
+    producer text default null, sender text default null, run text default null, headers jsonb default null,
     attempts_max integer default 0, repeatable boolean default true, backoff text default null, deadline interval default null,
     expires_at timestamptz default null, priority integer default 0, group_name text default null, group_skips boolean default false,
     debounce interval default null, debounce_max interval default null,
@@ -21,7 +21,7 @@ create or replace function gaia.new_job(
 language sql immutable as $$
     select row(
         subsystem, key, type, payload, payload_hash,
-        reply_to, correlation_id, subject, traceparent, producer, sender, run,
+        reply_to, correlation_id, subject, traceparent, producer, sender, run, headers,
         attempts_max, repeatable, backoff, deadline, expires_at,
         priority, group_name, group_skips, debounce, debounce_max,
         state, not_before, queued_at,
@@ -35,17 +35,17 @@ $$;
 create or replace function gaia.insert_jobs(jobs gaia.new_job[], locks_stored boolean default false)
 returns table (
     subsystem text, key text, state text, attempt integer, attempts_max integer, token bigint, run text, not_before timestamptz,
-    queued_at timestamptz, deadline_at timestamptz, finished_at timestamptz, errors jsonb, revisions jsonb)
+    queued_at timestamptz, deadline_at timestamptz, finished_at timestamptz, errors jsonb, revisions jsonb, headers jsonb)
 language plpgsql strict rows 10 set plan_cache_mode = force_generic_plan as $$
 #variable_conflict use_column
 begin
     return query
     insert into gaia.job (
-        subsystem, key, type, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer, sender, run,
+        subsystem, key, type, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer, sender, run, headers,
         attempts_max, repeatable, backoff, deadline, priority, group_name, group_skips, debounce, debounce_max,
         state, not_before, queued_at, token, worker, epoch, release, errors,
         attempt, claimed_at, started_at, aged_from, deadline_at, expires_at, finished_at, revisions)
-    select subsystem, key, type, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer, sender, run,
+    select subsystem, key, type, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer, sender, run, headers,
         attempts_max, repeatable, backoff, deadline, priority, group_name, group_skips, debounce, debounce_max,
         state, not_before, queued_at, token, worker, epoch, release, errors,
         (state = 'running')::integer, claimed_at, claimed_at, claimed_at, deadline_at, coalesce(deadline_at, expires_at), finished_at,
@@ -59,5 +59,5 @@ begin
         select from gaia.job stored where stored.subsystem = given.subsystem and stored.key = given.key for no key update))
     on conflict do nothing
     returning subsystem, key, state::text, attempt, attempts_max, token, run, not_before, queued_at, deadline_at, finished_at, errors,
-        revisions;
+        revisions, headers::jsonb;
 end $$;
