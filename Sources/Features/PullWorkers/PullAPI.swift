@@ -282,12 +282,17 @@ final class PullAPI: WebPart {
         let shared = next.flatMap { claims.isOnlyBuiltIn($0.caller.credential) ? nil : $0 }
         try await storeProgress(of: jobs, caller)
         let unstored = try await storeLogs(of: jobs, caller, call)
+        let unbegun = try jobs.filter { try $0.fields.flag("begun") == false }.map { $0.0 }
+        let freed = try await store.unclaim(unbegun, by: caller)
+        let begun = freed.isEmpty ? ended : ended.filter { !freed.contains($0.claim.identity) }
         let (answers, first) =
-            ended.isEmpty ? ([], nil) : try await outcomes.end(PullReport(verb, ended, by: caller), next: shared)
-        let receipts = zip(ended, answers).map {
-            Receipt(
-                claim: $0.claim, state: $1.state, outputError: $1.outputError, hasLogFailed: unstored.contains($0.claim)
-            )
+            begun.isEmpty ? ([], nil) : try await outcomes.end(PullReport(verb, begun, by: caller), next: shared)
+        var rest = answers.makeIterator()
+        let receipts = ended.map { outcome in
+            let answer = freed.contains(outcome.claim.identity) ? nil : rest.next()
+            return Receipt(
+                claim: outcome.claim, state: answer.map(\.state) ?? .queued, outputError: answer?.outputError,
+                hasLogFailed: unstored.contains(outcome.claim))
         }
         guard let next else {
             claims.noteEnd(by: caller)

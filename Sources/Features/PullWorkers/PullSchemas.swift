@@ -161,11 +161,16 @@ extension JSONSchema {
             "Give this or `limit`. The pause is at least a second and a tenth of the job's age, and at most a day.",
             in: PullLimit.milliseconds), "note": .note,
     ]).acceptingNull
-    static let releasedJob = JSONSchema.endedJob.adding(optional: ["note": .note]).acceptingNull
+    static let suspendedJob = JSONSchema.endedJob.adding(optional: ["note": .note]).acceptingNull
+    static let releasedJob = JSONSchema.endedJob.adding(optional: [
+        "note": .note,
+        "begun": .boolean("False: no handler has seen the job. It keeps its place, and its deadline has not started."),
+    ]).acceptingNull
 
     static let completeRequest = request(about: .completedJob, canClaim: true).named("CompleteRequest")
     static let failRequest = request(about: .failedJob, canClaim: true).named("FailRequest")
     static let snoozeRequest = request(about: .snoozedJob, canClaim: true).named("SnoozeRequest")
+    static let suspendRequest = request(about: .suspendedJob, canClaim: true).named("SuspendRequest")
     static let releaseRequest = request(about: .releasedJob, canClaim: true).named("ReleaseRequest")
 
     fileprivate static func request(about job: JSONSchema, canClaim: Bool = false) -> JSONSchema {
@@ -251,6 +256,7 @@ extension JSONSchema {
             "undo_reason": .string("Only if the job winds down: why. Replay its steps, and then run their undos."),
             "deadline_ms": .integer("The time from the claim to the job's deadline.").orNull,
             "subject": .string().orNull, "group": .string("The tokens of a group's jobs rise across the group.").orNull,
+            "created_at": .string("When the ledger stored the job. It tells the job from an earlier one with its key."),
             "headers": .map(of: .string()).described("The texts that its sender has put beside the payload."),
             "traceparent": .string().orNull, "run": .string("The run that the job belongs to.").orNull,
             "progress": .object("The last report, also of an earlier attempt: `fraction`, `note` and `suspect`.")
@@ -341,7 +347,8 @@ struct PullSchemas: Sendable {
         case .complete: .completeRequest
         case .fail: .failRequest
         case .snooze: .snoozeRequest
-        case .suspend, .release: .releaseRequest
+        case .suspend: .suspendRequest
+        case .release: .releaseRequest
         case .leave: .leaveRequest
         }
     }
@@ -353,7 +360,8 @@ struct PullSchemas: Sendable {
         case .complete: .completedJob
         case .fail: .failedJob
         case .snooze: .snoozedJob
-        case .suspend, .release: .releasedJob
+        case .suspend: .suspendedJob
+        case .release: .releasedJob
         case .renew, .claim, .leave: nil
         }
     }

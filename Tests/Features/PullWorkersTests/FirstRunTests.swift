@@ -41,6 +41,30 @@ struct FirstRunTests {
         }
     }
 
+    @Test("A job that was claimed ahead and has not begun keeps its place and its deadline, unless it is cancelled")
+    func unbegun() async throws {
+        try await PullFleet.use { pull in
+            for key in ["first", "second"] {
+                try await pull.store.pool.script(
+                    "select gaia.enqueue('demo.greet.v1', '{}', '\(key)', deadline => '1 hour')")
+                try await eventually("the backlog") { try await pull.web.count("backlog where key = '\(key)'") == 1 }
+            }
+            let worker = try await pull.register("a")
+            func release(_ job: JSONValue) async throws -> String? {
+                try await worker.send("release", job: job, #", "begun": false"#).json["jobs"]?[0]?["state"]?.string
+            }
+            for _ in 1...3 {
+                let job = try await worker.claim()
+                #expect(job["key"]?.string == "first" && job["attempt"]?.int == 1)
+                #expect(try await release(job) == "queued")
+                #expect(try await pull.fleet.job("first")?.deadlineAt == nil)
+            }
+            let job = try await worker.claim()
+            try await pull.gaia("job", "cancel", "demo/first")
+            #expect(try await release(job) == "cancelled")
+        }
+    }
+
     @Test("A schedule with an interval ticks at its multiples, and each tick has a key of its own")
     func interval() async throws {
         try await PullFleet.use { pull in

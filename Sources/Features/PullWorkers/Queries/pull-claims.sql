@@ -37,6 +37,7 @@ select coalesce((
         'attempt', attempt, 'max_attempts', attempts_max, 'claim_limit_ms', coalesce(claim_limits -> subsystem, '600000'),
         'deadline_ms', gaia.to_ms(deadline_at - claimed_at), 'subject', subject, 'group', group_name,
         'traceparent', traceparent, 'progress', progress - 'at', 'run', run, 'headers', coalesce(headers, '{}'),
+        'created_at', to_char(created_at at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'),
         'steps', coalesce(case when steps > 0 then gaia.claimed_steps(subsystem, key, readable) end, '{}')
     ), case when is_undoing then gaia.with_undo_reason(members, subsystem, key) else members end)
     order by taken_at, priority desc, turn)
@@ -96,6 +97,16 @@ from served, lateral (
 
 -- name: pullWithdraw :count
 select gaia.withdraw_pulled(@worker, @epoch, @request, @subsystems, @keys, @tokens)::text;
+
+-- name: pullUnclaim :many
+-- returns: JobIdentity
+-- Takes back the claims that a worker has not begun. A job that somebody has cancelled is left to an ordinary release, which ends it.
+select freed.subsystem, freed.key
+from (select worker from gaia.pull_worker where worker = @worker for no key update) locked, lateral (
+    select array_agg(subsystem) as subsystems, array_agg(key) as keys, array_agg(token) as tokens
+    from unnest(@subsystems::text[], @keys::text[], @tokens::int8[]) as given (subsystem, key, token)
+    where not exists (select from gaia.cancellation_by_key(given.subsystem, given.key))
+) unbegun, gaia.unclaim_pulled(locked.worker, @epoch, unbegun.subsystems, unbegun.keys, unbegun.tokens) freed;
 
 -- name: pullActors :many
 -- null: name

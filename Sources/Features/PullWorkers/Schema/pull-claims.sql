@@ -209,12 +209,37 @@ begin
     from unnest(begun.all_workers, begun.all_requests, begun.polls, begun.statuses) as given (worker, request, poll, status);
 end $$;
 
+-- Takes back claims of a worker that no handler has seen, and returns their jobs. They keep their places in the backlog, and use no
+-- attempt. The caller has locked the worker's row.
+create or replace function gaia.unclaim_pulled(the_worker bigint, the_epoch integer, subsystems text[], keys text[], tokens bigint[])
+returns table (subsystem text, key text)
+language plpgsql as $$
+#variable_conflict use_column
+declare
+    freed record;
+begin
+    with claimed as materialized (
+        select subsystem, key, token, taken_at from gaia.pull_claims_of(the_worker, the_epoch)
+        where (subsystem, key, token) in (select * from unnest(subsystems, keys, tokens))
+    ), unclaimed as materialized (
+        select job.* from (select array_agg(subsystem), array_agg(key), array_agg(token) from claimed) given (subsystems, keys, tokens),
+            gaia.unclaim_jobs(given.subsystems, given.keys, given.tokens) job
+    )
+    select array_agg(subsystem) as subsystems, array_agg(key) as keys, array_agg(taken_at) as taken_ats into freed
+    from unclaimed join claimed using (subsystem, key);
+    -- The worker has never run these jobs, so they must not name it as their last worker.
+    update gaia.job set worker = null, epoch = null, alone = false
+    from unnest(freed.subsystems, freed.keys) as unseen (subsystem, key)
+    where job.subsystem = unseen.subsystem and job.key = unseen.key;
+    perform gaia.settle_pulled(freed.subsystems, freed.keys, freed.taken_ats, null, null);
+    return query select * from unnest(freed.subsystems, freed.keys);
+end $$;
+
 -- The client disconnected before the response to a claim was sent. Frees the jobs, unless another response has them too.
 create or replace function gaia.withdraw_pulled(
     the_worker bigint, the_epoch integer, the_request text, subsystems text[], keys text[], tokens bigint[]) returns void
 language plpgsql as $$
 declare
-    freed record;
     other_responses integer;
 begin
     select resent ->> the_request into other_responses from gaia.pull_worker where worker = the_worker for no key update;
@@ -227,19 +252,10 @@ begin
         update gaia.pull_worker set resent = resent || jsonb_build_object(the_request, other_responses - 1) where worker = the_worker;
         return;
     end if;
-    with claimed as materialized (
-        select subsystem, key, token, taken_at from gaia.pull_claims_of(the_worker, the_epoch) where request = the_request
-    ), unclaimed as materialized (
-        select job.* from (select array_agg(subsystem), array_agg(key), array_agg(token) from claimed) given (subsystems, keys, tokens),
-            gaia.unclaim_jobs(given.subsystems, given.keys, given.tokens) job
-    )
-    select array_agg(subsystem) as subsystems, array_agg(key) as keys, array_agg(taken_at) as taken_ats into freed
-    from unclaimed join claimed using (subsystem, key);
-    -- The worker has never seen these jobs, so they must not name it as their last worker.
-    update gaia.job set worker = null, epoch = null, alone = false
-    from unnest(freed.subsystems, freed.keys) as unseen (subsystem, key)
-    where job.subsystem = unseen.subsystem and job.key = unseen.key;
-    perform gaia.settle_pulled(freed.subsystems, freed.keys, freed.taken_ats, null, null);
+    perform from (
+        select array_agg(subsystem) as subsystems, array_agg(key) as keys, array_agg(token) as tokens
+        from gaia.pull_claims_of(the_worker, the_epoch) where request = the_request
+    ) claimed, gaia.unclaim_pulled(the_worker, the_epoch, claimed.subsystems, claimed.keys, claimed.tokens);
 end $$;
 
 -- Ends the deliveries of completed attempts. A worker can release a job again and again, for example if it does not know the type. That job

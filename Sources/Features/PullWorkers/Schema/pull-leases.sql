@@ -40,7 +40,7 @@ where status = 'ready' and held.jobs < slots and held.has_alone is not true;
 create or replace view gaia.pull_claim as
 select entry.subsystem, entry.key, pull_worker.worker, entry.epoch, token, request, taken_at, entry.priority, turn, job.type, payload,
     attempt, attempts_max, job.subject, job.group_name, traceparent, progress, claimed_at, deadline_at, run, steps, steps_started,
-    revisions, is_undoing, step_bytes, aged_from, headers
+    revisions, is_undoing, step_bytes, aged_from, headers, job.created_at
 from gaia.pull_worker,
     lateral (select * from gaia.backlog where worker = pull_worker.worker offset 0) entry,
     gaia.job_by_key(entry.subsystem, entry.key) job

@@ -165,4 +165,13 @@ extension FleetStore {
                 worker: owner.worker, epoch: owner.epoch, request: request.id, subsystems: claims.subsystems,
                 keys: claims.keys, tokens: claims.tokens))
     }
+
+    /// Takes back claims that the worker has made ahead, and has not begun. Returns the jobs that wait again.
+    func unclaim(_ claims: [ClaimID], by caller: PullCaller) async throws -> Set<JobIdentity> {
+        if claims.isEmpty { return [] }
+        let unclaiming = SQL.pullUnclaim(
+            worker: caller.owner.worker, subsystems: claims.subsystems, keys: claims.keys, tokens: claims.tokens,
+            epoch: caller.owner.epoch)
+        return Set(try await refusable(unclaiming.after(caller.check())))
+    }
 }
