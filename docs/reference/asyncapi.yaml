@@ -529,6 +529,10 @@ components:
           allOf:
           - {$ref: '#/components/schemas/Key'}
           description: The name of the job's run.
+        x-gaia-headers:
+          type: [object, string]
+          additionalProperties: {type: string}
+          description: Texts for the handler, such as a tenant. A table, or a JSON object as text.
         x-gaia-priority: {$ref: '#/components/schemas/Priority'}
         x-gaia-group:
           allOf:
@@ -700,6 +704,13 @@ components:
           description: The same as a duration from now. Give only one of the two.
         group: {$ref: '#/components/schemas/Group'}
         group_failure: {$ref: '#/components/schemas/GroupFailure'}
+        headers:
+          additionalProperties: {pattern: '^[^\u0000-\u001f\u007f]*$', type: string}
+          description: Texts for the handler and its hooks, such as a tenant, with 4096 bytes in all. A repeat does not change them,
+            and children do not inherit them.
+          maxProperties: 32
+          propertyNames: {pattern: '^[A-Za-z0-9_.-]{1,100}$'}
+          type: object
         key: {$ref: '#/components/schemas/Key'}
         max_attempts: {$ref: '#/components/schemas/MaxAttempts'}
         payload: {$ref: '#/components/schemas/Payload'}
@@ -754,6 +765,13 @@ components:
           description: A job that has not started this long after its tick is discarded.
         group: {$ref: '#/components/schemas/Group'}
         group_failure: {$ref: '#/components/schemas/GroupFailure'}
+        headers:
+          additionalProperties: {pattern: '^[^\u0000-\u001f\u007f]*$', type: string}
+          description: Texts for the handler and its hooks, such as a tenant, with 4096 bytes in all. A repeat does not change them,
+            and children do not inherit them.
+          maxProperties: 32
+          propertyNames: {pattern: '^[A-Za-z0-9_.-]{1,100}$'}
+          type: object
         key: {$ref: '#/components/schemas/ScheduleName'}
         max_attempts: {$ref: '#/components/schemas/MaxAttempts'}
         payload: {$ref: '#/components/schemas/Payload'}
@@ -768,12 +786,12 @@ components:
       description: The job type, SUBSYSTEM.NAME.vN; `gaia types` lists the types that the fleet knows. Other types are rejected.
       examples: [gaia.noop.v1, api.request.v1]
       maxLength: 120
-      pattern: ^(?!ordered\.)(?=[a-z0-9-]{1,40}\.)([a-z][a-z0-9-]*\.)+v[0-9]+$
+      pattern: ^(?!ordered\.)(?=[a-z0-9_-]{1,40}\.)([a-z][a-z0-9_-]*\.)+v[0-9]+$
       type: string
     UpstreamJob:
       description: SUBSYSTEM/KEY.
       examples: [api/order-17]
-      pattern: ^(?!ordered/)[a-z][a-z0-9-]{0,39}/[^\u0000-\u001f\u007f]{1,200}$
+      pattern: ^(?!ordered/)[a-z][a-z0-9_-]{0,39}/[^\u0000-\u001f\u007f]{1,200}$
       type: string
     Cron:
       additionalProperties: false
@@ -786,10 +804,11 @@ components:
           type: string
         every:
           description: 'Five fields: minute, hour, day of the month, month, day of the week; or @hourly, @daily, @weekly, @monthly,
-            @yearly.'
+            @yearly; or an interval without a zone, such as `@every 10s`.'
           examples: [30 7 * * mon-fri]
           format: cron
-          pattern: ^ *(@(hourly|daily|midnight|weekly|monthly|yearly|annually)|[0-9A-Za-z*,/-]+( +[0-9A-Za-z*,/-]+){4}) *$
+          pattern: ^ *(@(hourly|daily|midnight|weekly|monthly|yearly|annually|every +[0-9]+[smhd])|[0-9A-Za-z*,/-]+( +[0-9A-Za-z*,/-]+){4})
+            *$
           type: string
         overlap:
           default: allow

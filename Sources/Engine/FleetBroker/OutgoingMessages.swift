@@ -131,7 +131,7 @@ extension Settlement {
             }
         var events: [AMQPMessage] = []
         if let kind {
-            let error = failure?.document(attempt: attempt, worker: worker)
+            let error = failure?.with(traceback: nil).document(attempt: attempt, worker: worker)
             events.append(job.event(kind, attempt: attempt, details: error, delay: delay, of: result))
         }
         guard job.subject != nil, let forSubject else { return events }

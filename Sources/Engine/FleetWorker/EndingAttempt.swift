@@ -84,7 +84,9 @@ extension EndingAttempt {
         let result = JobResult(
             identity: identity, type: job.type.name, state: settlement.state, attempt: attemptsUsed,
             finishedAt: finishedAt ?? "", output: output,
-            error: settlement.errorDocument(attempt: number, worker: worker))
+            // As in `gaia.result_error`, the traceback stays in the ledger.
+            error: settlement.failure?.with(traceback: nil).document(attempt: number, worker: worker)
+                ?? settlement.errorDocument(attempt: number, worker: worker))
         publication.bestEffort = settlement.events(
             job, attempt: number, worker: worker, took: took, slow: slow, result: result)
         publication.answer(with: result, replyTo: job.replyTo, correlationID: job.correlationID, waiters: waiters)

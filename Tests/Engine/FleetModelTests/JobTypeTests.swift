@@ -20,7 +20,7 @@ struct JobTypeTests {
         arguments: [
             "", ".", "v1", "api", "api.request", "api.request.v", "api.request.1", "api.request.vx", "api.request.v1x",
             "API.request.v1", "api.Request.v1", "api..v1", ".request.v1", "api.request.v1.", "1api.request.v1",
-            "-api.request.v1", "api.re_quest.v1", "api.request.V1", "api.re quest.v1", "äpi.request.v1",
+            "-api.request.v1", "api._request.v1", "api.request.V1", "api.re quest.v1", "äpi.request.v1",
             "api.request.v١",
             "api.request.v1\n", "api.*.v1", "api.#",
         ])

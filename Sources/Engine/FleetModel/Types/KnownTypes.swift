@@ -60,7 +60,7 @@ package struct UnknownJobType: Error, Sendable, Equatable, CustomStringConvertib
         if let closest { return "\(cause). Did you mean \(closest)?" }
         return isSubsystemKnown
             ? "\(cause). 'gaia types' lists the known types; a new type is known once a worker that has its handler has started"
-            : "\(cause). Start a worker that serves it. To send jobs before a pull worker has started, add it: "
+            : "\(cause). Start a worker that serves it, or add it now for workers in other languages: "
                 + "\(shell: "gaia subsystem add \(type.subsystem) --pull")"
     }
 }

@@ -73,6 +73,6 @@ begin
         when closest is not null then format('Did you mean %s?', closest)
         when is_subsystem_known then
             '''gaia types'' lists the known types; a new type is known once a worker that has its handler has started'
-        else 'Start a worker that serves it. To send jobs before a pull worker has started, add it: '
+        else 'Start a worker that serves it, or add it now for workers in other languages: '
             || gaia.shell_command('gaia subsystem add %s --pull', the_subsystem) end;
 end $$;
