@@ -26,6 +26,7 @@ from trial import Trial
 
 NOT_MODELLED = {
     "/v1/workers/{worker}/lock /v1/workers/{worker}/unlock": "a lock belongs to an attempt, and the simulation checks it",
+    "headers": "the fleet only passes them on, and JobHeadersTests checks that",
     "/v1/locks/release": "the model has no locks",
     "/v1/workers/{worker}/progress /v1/workers/{worker}/upstream": "they change nothing in a job's life",
     "/v1/limits /v1/workers/{worker}/permit /v1/workers/{worker}/return-permit /v1/workers/{worker}/spend": "a limit only delays",
