@@ -97,6 +97,14 @@ EXAMPLES = {
         *[send(call(run="s", on_error="throw-again"), run="r"), work(), Action("cancel-run", pick=1), work()],
         *[Action("retry-run", pick=1), Action("retry-run", number=1), Action("linger"), Action("retry-run")],
     ],
+    "the retry of a run leaves a job that is stuck in winding down, and its child": [
+        *[send(call(undo="step"), run="r"), work(), Action("cancel-run"), work(), Action("retry-run")],
+        *[Action("resolve", number=3), Action("linger")],
+    ],
+    "an operator corrects a result to null": [
+        *[send(Instruction("once"), Instruction("step", undo="step"), SIGNAL), work(), Action("deploy"), Action("cancel")],
+        *[work(), Action("advice")],
+    ],
     "a bulk cancel reaches a dead letter": [
         *[send(run="r", delay=50), Action("dead-letter", sketch=Sketch(options=Options(run="r")))],
         *[Action("bulk"), Action("dead", number=2)],

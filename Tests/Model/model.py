@@ -768,6 +768,8 @@ class Model:
                 or step.is_skipped
                 or (step.state == "succeeded" and child.state != "succeeded")
                 or (step.group and step not in self._steps_to_reopen(caller, set()).values())
+                # It is stuck in winding down, and will call nothing but its undos.
+                or (caller.ending and not any(one is step and name.startswith(UNDO) for name, one in caller.steps.items()))
             )
             is_over = (
                 caller.state == "succeeded" or self._is_followed(caller, step) or (heeds_people and self._is_decided(caller))

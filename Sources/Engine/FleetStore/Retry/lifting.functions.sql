@@ -7,14 +7,15 @@
 -- Each job is judged once. A job that the retry has left alone stays cancelled, even if the reason goes away some minutes later. For
 -- example, nobody needed a child at the time of the retry, and then an operator repeats its caller.
 
--- Notes which of these locked jobs the retry of a run has judged, and has left cancelled.
+-- Notes which of these locked jobs the retry of a run has judged, and has left alone. An indeterminate job that winds down becomes
+-- cancelled when an operator decides about its step, and must then stay so too.
 create or replace function gaia.note_left_alone(the_run text, subsystems text[], keys text[]) returns void
 language sql as $$
     update gaia.run_cancellation set left_alone = left_alone || judged.hashes
     from (
         select array_agg(gaia.key_hash(job.subsystem, job.key)) as hashes
         from unnest(subsystems, keys) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
-        where job.state = 'cancelled') judged
+        where job.state in ('cancelled', 'indeterminate')) judged
     where hash = gaia.text_hash(the_run) and judged.hashes is not null
 $$;
 

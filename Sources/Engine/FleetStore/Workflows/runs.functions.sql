@@ -47,6 +47,8 @@ begin
         where case
             when caller.state = 'succeeded' or gaia.is_followed(step) or heeds_people and gaia.is_given_up(caller) then false
             when step.state = 'skipped' or step.is_skipped then false
+            -- The caller is stuck in winding down, and will call nothing but its undos.
+            when caller.state = 'indeterminate' and caller.ends_as is not null and not starts_with(step.name, 'undo:') then false
             -- An operator has given the call its result, or the call was undone. So it never uses this child again.
             when child.state <> 'succeeded' and (gaia.is_done(step) or step.began = 0) then false
             -- Another branch was chosen. The call is made again only if that branch has failed, and a retry reopens the group.

@@ -75,7 +75,10 @@ extension FleetOperation {
         let json = try JSONWriter.object { json in
             for name in endpoint.placeholders { json.member(named: name, call.parameter(name)) }
             if endpoint.hasBody {
-                let fields = try call.fields(of: "this request", known: members)
+                // A null counts as absent when it is decoded, except in a `GivenJSON`.
+                let fields = try DocumentFields(
+                    call.json().text[...].utf8, of: "this request", known: members,
+                    otherwise: "this request must be a JSON object")
                 for name in members {
                     if let value = fields.json(name) { json.member(named: name, json: value.text) }
                 }

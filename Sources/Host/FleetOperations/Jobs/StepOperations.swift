@@ -103,7 +103,7 @@ package struct ResolveJob: ChangingOperation {
         ], returns: .changedJob, errors: [404, 409])
     let subsystem, key, decision: String
     let step, reason: String?
-    let output: RawJSON?
+    let output: GivenJSON?
     let token: Int64?
 
     /// - Parameters:
@@ -113,7 +113,7 @@ package struct ResolveJob: ChangingOperation {
         _ job: JobIdentity, as decision: String, step: String?, output: RawJSON?, reason: String, token: Int64? = nil
     ) {
         (subsystem, key, self.decision, self.step) = (job.subsystem, job.key, decision, step)
-        (self.output, self.reason, self.token) = (output, reason, token)
+        (self.output, self.reason, self.token) = (output.map(GivenJSON.init), reason, token)
     }
 
     package var change: Change { Change("resolve", on: "\(subsystem)/\(key)") }
@@ -136,16 +136,17 @@ package struct ResolveJob: ChangingOperation {
     private func resolution() throws -> Resolution {
         func invalid(_ text: String) -> Problem { Problem(.unprocessableContent, text) }
         if reason?.utf8.contains(0) == true { throw invalid("a reason cannot contain a NUL character") }
+        let hasOutput = output?.json.text ?? "null" != "null"
         switch decision {
         case "succeeded":
-            do { return .succeeded(output: try output.map { try RawJSON($0.text).text }) } catch {
+            do { return .succeeded(output: try output.map { try RawJSON($0.json.text).text }) } catch {
                 throw invalid("the output cannot be stored: \(error)")
             }
         case "discarded":
-            guard output == nil else { throw invalid("an output needs the decision succeeded; leave it out") }
+            guard !hasOutput else { throw invalid("an output needs the decision succeeded; leave it out") }
             return .discarded
         case "skipped":
-            guard output == nil else { throw invalid("an output needs the decision succeeded; leave it out") }
+            guard !hasOutput else { throw invalid("an output needs the decision succeeded; leave it out") }
             guard step != nil else { throw invalid("only a step can be skipped; name it") }
             return .skipped
         default: throw invalid("the decision must be succeeded, discarded or skipped; to run the job again, retry it")
@@ -196,4 +197,24 @@ package struct RunJobNow: ChangingOperation {
     }
 
     package func outcome(of _: ChangedJob) -> String? { "The job was made due." }
+}
+
+/// An optional member of a request whose value can be `null`. For example, that is the result of a step that returns nothing.
+/// With `RawJSON?`, a `null` would be read as a missing member.
+struct GivenJSON: Codable, Sendable {
+    let json: RawJSON
+
+    init(_ json: RawJSON) { self.json = json }
+    init(from decoder: any Decoder) throws { json = try decoder.singleValueContainer().decode(RawJSON.self) }
+
+    func encode(to encoder: any Encoder) throws {
+        var container = encoder.singleValueContainer()
+        try container.encode(json)
+    }
+}
+
+extension KeyedDecodingContainer {
+    func decodeIfPresent(_: GivenJSON.Type, forKey key: Key) throws -> GivenJSON? {
+        contains(key) ? GivenJSON(try decodeIfPresent(RawJSON.self, forKey: key) ?? RawJSON(unchecked: "null")) : nil
+    }
 }
