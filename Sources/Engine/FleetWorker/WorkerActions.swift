@@ -203,11 +203,27 @@ extension Worker {
         ) {
             [weak self] in
             canRunAgain && self?.state.withLock { $0.core?.isDraining } == true
-        } onLostTask: { [logger, identity = run.identity] reason in
-            logger.error("lost task: \(identity): \(reason)")
+        } onLostTask: { [weak self, claim = ClaimID(run.identity, token: run.ownership.token)] failure in
+            await self?.discardWaiting(claim, as: failure)
         }
         run.handler.steps.withLock { $0 = steps }
         return steps
+    }
+
+    /// A task that the handler has left behind could not do its part, so the job might wait for ever. The attempt has ended, but its
+    /// outcome may not be stored yet. So we ask again for as long as the lease, while the job still runs or the database fails.
+    private func discardWaiting(_ claim: ClaimID, as failure: JobFailure) async {
+        logger.error("lost task: \(claim.identity): \(failure.message)")
+        let end = ContinuousClock.now + configuration.lease
+        for tries in 1... {
+            var obstacle = "its attempt has not ended"
+            do { if try await store.discardWaiting(claim, as: failure) { return } } catch { obstacle = "\(error)" }
+            guard ContinuousClock.now < end, !Task.isCancelled else {
+                return logger.error("cannot discard \(claim.identity), so it may wait for ever: \(obstacle)")
+            }
+            // The next round notices a cancellation.
+            try? await Task.sleep(for: RetryLoop().pause(afterFailure: tries))
+        }
     }
 
     func trace(_ run: Run) -> AttemptTrace? { tracing == nil ? nil : run.handler.trace.withLock(\.self) }

@@ -6,10 +6,13 @@ import Testing
 @Suite("The ticks that are too old to create a job")
 struct OutdatedTickTests {
     /// `ticks` are in seconds from now.
-    private func outdated(_ catchUp: CronCatchUp, _ ticks: [Int], isWaiting: Bool = false) -> Int {
+    private func outdated(_ catchUp: CronCatchUp, _ ticks: [Int], isWaiting: Bool = false, isInterval: Bool = false)
+        -> Int
+    {
         let moments = ticks.map { PostgresTimestamp(microsecondsSinceUnixEpoch: Int64($0) * 1_000_000) }
         return catchUp.outdated(
-            among: moments, at: PostgresTimestamp(microsecondsSinceUnixEpoch: 0), isWaiting: isWaiting)
+            among: moments, at: PostgresTimestamp(microsecondsSinceUnixEpoch: 0), isWaiting: isWaiting,
+            isInterval: isInterval)
     }
 
     @Test("'all' keeps each tick, unless too many wait for an earlier run")
@@ -31,6 +34,7 @@ struct OutdatedTickTests {
     func skip() {
         #expect(outdated(.skip, [-120, -61, -60, 0, 60]) == 2)
         #expect(outdated(.skip, [-600, -300, 300]) == 2)
+        #expect(outdated(.skip, [-5, -3, -1, 1], isInterval: true) == 2)
         #expect(outdated(.skip, [-600, -300, 300], isWaiting: true) == 1)
     }
 

@@ -4,8 +4,6 @@ import Synchronization
 import TestSupport
 import Testing
 
-@testable import FleetJobs
-
 @Suite("The child tasks of a handler", .timeLimit(.minutes(30)))
 struct AttemptChildTasksTests {
     private typealias Handler = @Sendable (JobContext) async throws -> Int
@@ -221,47 +219,7 @@ struct AttemptChildTasksTests {
         #expect(outcome == "2")
     }
 
-    @Test("A wait is refused while an unstructured task has the context", arguments: [false, true])
-    func unstructured(isInBranch: Bool) async throws {
-        let task = ObservedValue<Task<Void, any Error>?>(nil)
-        defer { task.value?.cancel() }
-        let wait: Handler = { context in
-            task.update { $0 = Task { try await Self.request(context) } }
-            return try await context.signal(JobSignal<Int>("answer"))
-        }
-        let outcome = try await ScriptedSteps().run { context in
-            isInBranch ? try await context.all("g", { try await wait(context) }, { 1 }).0 : try await wait(context)
-        }
-        #expect(outcome == "permanent step.invalid")
-    }
-
-    @Test("A wait is refused when a detached task begins a step right after it")
-    func detached() async throws {
-        let outcome = try await ScriptedSteps().run(patience: testTimeout) { context in
-            Task.detached {
-                try await eventually("the end of the handler") { context.steps?.read(\.isAwaitingTasks) == true }
-                try await context.step("ask") {}
-            }
-            return try await context.signal(JobSignal<Int>("answer"))
-        }
-        #expect(outcome == "permanent step.invalid")
-    }
-
-    @Test("An unstructured task can end with the handler, or go on without the context", arguments: [false, true])
-    func harmless(hasContext: Bool) async throws {
-        let task = ObservedValue<Task<Void, any Error>?>(nil)
-        defer { task.value?.cancel() }
-        let outcome = try await ScriptedSteps().run(patience: testTimeout) { context in
-            let started =
-                hasContext ? Task { try await Self.request(context) } : Task { try await Mailer().sendLater() }
-            task.update { $0 = started }
-            defer { if hasContext { started.cancel() } }
-            return try await context.signal(JobSignal<Int>("answer"))
-        }
-        #expect(outcome == "suspended")
-    }
-
-    @Test("A context that was stored is refused and reported when it is used after the attempt")
+    @Test("A task that a wait has left behind is refused and reported when it uses the context")
     func lostTask() async throws {
         let script = ScriptedSteps()
         let kept = ObservedValue<JobContext?>(nil)

@@ -35,8 +35,6 @@ package final class AttemptSteps: Sendable {
         var vainWaits = 0
         /// The handler has reached its last recorded step, or a new one.
         var hasCaughtUp = false
-        /// The handler has ended in a wait, and something else still has its context.
-        var isAwaitingTasks = false
         var hasWritten = false
         var stepEndedAt: ContinuousClock.Instant?
     }
@@ -118,7 +116,7 @@ package final class AttemptSteps: Sendable {
     let undoReason: String?
     let isDryRun: Bool
     let shouldHandBack: @Sendable () -> Bool
-    let onLostTask: @Sendable (String) -> Void
+    let onLostTask: @Sendable (JobFailure) async -> Void
     private let ledger: any StepLedger
     private let hasSteps: Bool
     let patience: Duration
@@ -131,12 +129,12 @@ package final class AttemptSteps: Sendable {
     ///   - isDryRun: no body runs. Its step only sends `start`, and is then treated as a wait.
     ///   - taskWatch: the executor on which the handler's task was started. Without one, the handler runs on shared threads.
     ///   - shouldHandBack: asked before a step that must not be repeated. True if the worker stops, and the job can run again.
-    ///   - onLostTask: gets the error of a task that uses the context after the attempt. Nobody awaits that task, so log it.
+    ///   - onLostTask: gets the error of a task that uses the context after the attempt. Nobody awaits that task, so the job must fail.
     package init(
         _ ledger: any StepLedger, hasSteps: Bool, undoReason: String? = nil, isDryRun: Bool = false,
         patience: Duration = patienceDefault, taskWatch: ChildTaskWatch? = nil,
         shouldHandBack: @escaping @Sendable () -> Bool = { false },
-        onLostTask: @escaping @Sendable (String) -> Void = { _ in }
+        onLostTask: @escaping @Sendable (JobFailure) async -> Void = { _ in }
     ) {
         (self.ledger, self.hasSteps, self.undoReason) = (ledger, hasSteps, undoReason)
         (self.isDryRun, self.patience, self.shouldHandBack) = (isDryRun, patience, shouldHandBack)

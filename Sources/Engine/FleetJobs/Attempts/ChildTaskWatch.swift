@@ -11,7 +11,8 @@ import Synchronization
 /// ended. So a child that is suspended when the wait throws must come through here once more. The numbers of tasks rise, which tells
 /// it from a task that a `catch` block has started.
 ///
-/// It does not see a child that has an executor of its own. UnstructuredTasks.swift finds a `Task { … }`. It never reports a task whose number it cannot read.
+/// It does not see `Task { … }`, or a child that has an executor of its own: `refuseLostTask` catches those.
+/// It never reports a task whose number it cannot read.
 package final class ChildTaskWatch: TaskExecutor {
     /// Runs a closure on some thread, later.
     package typealias Threads = @Sendable (@escaping @Sendable () -> Void) -> Void

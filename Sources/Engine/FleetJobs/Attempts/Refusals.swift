@@ -6,8 +6,6 @@ extension AttemptSteps {
     /// Throws unless a step, a wait or a group can begin here.
     func checkPlace(of declaration: StepDeclaration, kind: StepKind, _ place: Place) throws {
         let name = declaration.name
-        // Without the step's name, because the worker logs this, and a name can contain a person's id.
-        try refuseLostTask(from: "begin a step or a wait")
         for name in [name, declaration.formerly].compactMap(\.self) {
             if let flaw = StepLimit.flaw(inName: name) { throw StepError.invalid(flaw) }
             if StepUndo.step(undoneBy: name) != nil, !place.isUndo {
@@ -25,6 +23,18 @@ extension AttemptSteps {
             throw refuse(flaw)
         }
         if read(\.attempt.isClosed) { throw JobSuspension() }
+    }
+
+    /// Throws if the handler has ended by itself, so that the caller is a task that it has left behind. We cannot see such a task earlier.
+    func refuseLostTask(from action: String) async throws {
+        guard !isDryRun, read({ $0.attempt.isOver && !$0.attempt.isInterrupted }) else { return }
+        let reason =
+            "a task has tried to \(action) after its attempt had ended, so its work is lost; a wait ends the attempt, so "
+            + "await each 'Task { … }' before a wait and before the handler returns, or make it a branch of 'context.all'"
+        let error = StepError.invalid(reason)
+        // The handler does not count on a task that it has cancelled.
+        if !Task.isCancelled { await onLostTask(error.failure) }
+        throw error
     }
 
     private func checkNested(_ declaration: StepDeclaration, kind: StepKind, in outer: StepBody, isUndo: Bool) throws {

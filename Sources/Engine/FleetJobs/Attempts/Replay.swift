@@ -40,6 +40,8 @@ extension AttemptSteps {
     /// Checks that the handler may be here, takes the name, and finds its row.
     func visit(_ declaration: StepDeclaration, kind: StepKind) async throws -> Visit {
         let place = place
+        // Without the step's name, because the worker logs this, and a name can contain a person's id.
+        try await refuseLostTask(from: "begin a step or a wait")
         try checkPlace(of: declaration, kind: kind, place)
         let record = try await record()
         let name = declaration.formerly.flatMap { !record.knows(declaration.name) && record.knows($0) ? $0 : nil }
@@ -80,7 +82,8 @@ extension AttemptSteps {
         do { return try await work() } catch {
             update { state in
                 state.attempt.giveBack(visit.name)
-                state.started[visit.name]? = JobFailure(error).description
+                // A suspension only follows the body's own error, which the operator needs.
+                if !(error is JobSuspension) { state.started[visit.name]? = JobFailure(error).description }
             }
             throw error
         }
@@ -204,7 +207,7 @@ extension AttemptSteps {
 
     /// See ``JobContext/removed(_:)``.
     func remove(_ name: String) async throws {
-        try refuseLostTask(from: "remove a step")
+        try await refuseLostTask(from: "remove a step")
         if undoReason != nil { return }
         let record = try await record()
         guard record[name]?.isGuarded == true else { return }
@@ -221,9 +224,9 @@ extension AttemptSteps {
     // MARK: Winding down
 
     /// Runs the handler itself. If the job winds down, that only finds its undos, and they run afterwards, the newest first.
-    func runHandler(_ context: JobContext, _ body: (JobContext) async throws -> String) async throws -> String {
-        let hasMiddleware = !context.middleware.isEmpty
-        func handler() async throws -> String { try await watchingUnstructuredTasks(context, body) }
+    func runHandler(hasMiddleware: Bool, context: JobContext, _ handler: () async throws -> String) async throws
+        -> String
+    {
         guard undoReason != nil else { return try await watchingChildren(hasMiddleware: hasMiddleware, handler) }
         let record = try await record()
         let outstanding = Set(record.steps { name, _ in record.hasOutstandingUndo(name) }.keys)
@@ -290,8 +293,8 @@ extension AttemptSteps {
     }
 
     /// Whether `enqueue` does anything here. It does not in the replay of a job that winds down, or in a stopped branch.
-    func allowsEnqueue() throws -> Bool {
-        try refuseLostTask(from: "enqueue a job")
+    func allowsEnqueue() async throws -> Bool {
+        try await refuseLostTask(from: "enqueue a job")
         let place = place
         if place.body != nil { return true }
         if isWindingDown { return false }

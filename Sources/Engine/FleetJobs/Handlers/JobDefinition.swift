@@ -120,8 +120,6 @@ public struct JobContext: Sendable {
     let steps: AttemptSteps?
     /// The middleware of the job's definition. It also runs around the jobs that the handler enqueues.
     var middleware: [any JobMiddleware] = []
-    /// Only the handler's own copy has one. It shows whether a task still has that copy when the handler has ended.
-    var marker: UsageMarker?
     /// Used by ``logger``, and for the output of programs.
     package let withLog: AttemptLog.Access
     /// For names that turn up only while the job runs. Those in the payload were checked when the job was sent.
@@ -407,6 +405,8 @@ public struct JobDefinition: Sendable {
         precondition(
             isRepeatable || !undoesOnFailure,
             "\(Parameters.type) is not repeatable, so it has no undos; remove 'undoesOnFailure'")
+        precondition(timeout > .zero, "the timeout of \(Parameters.type) must be above zero")
+        precondition(!retry.backoff.hasNegativePause, "the backoff of \(Parameters.type) has a negative pause")
         self.type = Parameters.type
         self.schema = Parameters.checkedSchema
         self.outputSchema = Parameters.outputSchema
@@ -437,7 +437,9 @@ public struct JobDefinition: Sendable {
                 undo: undoesOnFailure ? .onFailure : .onCancel
             ) { context in
                 guard let steps = context.steps else { return try await run(parameters, context) }
-                return try await steps.runHandler(context) { try await run(parameters, $0) }
+                return try await steps.runHandler(hasMiddleware: !context.middleware.isEmpty, context: context) {
+                    try await run(parameters, context)
+                }
             }
         }
     }

@@ -107,3 +107,13 @@ package struct InvalidBackoff: Error, Sendable, Equatable, CustomStringConvertib
             + "and can be at most a day"
     }
 }
+
+extension Backoff {
+    var hasNegativePause: Bool {
+        switch self {
+        case .exponentialFullJitter(let first, let cap), .linear(let first, let cap): min(first, cap) < .zero
+        case .fixed(let pause): pause < .zero
+        case .schedule(let pauses): pauses.contains { $0 < .zero }
+        }
+    }
+}

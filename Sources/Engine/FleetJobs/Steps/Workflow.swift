@@ -248,7 +248,8 @@ extension JobContext {
             throw WorkflowError.invalid(
                 "no job was enqueued: give either 'always' or 'onFailure', and only with 'before'")
         }
-        if try jobs.isEmpty || steps?.allowsEnqueue() == false { return }
+        if jobs.isEmpty { return }
+        if try await steps?.allowsEnqueue() == false { return }
         try await middleware[...].send(jobs, invalid: WorkflowError.invalid) { jobs in
             if let flaw = after.flaw(for: jobs) { throw WorkflowError.invalid("no job was enqueued: \(flaw)") }
             var identity: JobIdentity?

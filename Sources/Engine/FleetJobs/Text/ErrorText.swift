@@ -45,7 +45,8 @@ extension Error {
     private static func errors(in value: Any) -> [any Error] {
         Mirror(reflecting: value).children.flatMap { child -> [any Error] in
             if let error = child.value as? any Error { return [error] }
-            return Mirror(reflecting: child.value).displayStyle == .tuple ? errors(in: child.value) : []
+            let holders: [Mirror.DisplayStyle?] = [.tuple, .collection, .optional, .dictionary]
+            return holders.contains(Mirror(reflecting: child.value).displayStyle) ? errors(in: child.value) : []
         }
     }
 

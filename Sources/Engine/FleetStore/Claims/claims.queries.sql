@@ -66,6 +66,19 @@ select from gaia.job
 where subsystem = @subsystem and key = @key and token = @token and state = 'running' and worker = @worker and epoch = @epoch
   and gaia.epoch_lives(worker, epoch);
 
+-- name: discardWaiting :optional
+-- null: has_ended
+-- Discards a job if it is still in the wait with which this attempt has ended. There is no row if a later attempt has begun.
+with locked as materialized (
+    select subsystem, key, state, attempt, waits_for, ends_as from gaia.job
+    where subsystem = @subsystem and key = @key and token = @token
+    for no key update
+)
+select state, case when state = 'scheduled' and waits_for = 'step' and ends_as is null then gaia.end_job(
+        subsystem, key, 'discarded', gaia.new_error('permanent', @code, @message) || jsonb_build_object('attempt', attempt)
+    ) end as has_ended
+from locked;
+
 -- name: lockClaims :count
 -- Locks a whole batch before `SQL.deferEndings` changes a part of it. Otherwise that part would be locked out of the usual order.
 select

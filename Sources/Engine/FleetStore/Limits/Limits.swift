@@ -184,6 +184,16 @@ extension FleetStore {
             subsystem: identity.subsystem, key: identity.key, token: token, worker: owner.worker, epoch: owner.epoch)
         return try await pool.execute(query) > 0
     }
+
+    /// Discards a job that is in the wait with which this attempt has ended. A job that has gone on since stays as it is.
+    ///
+    /// - Returns: false if the ledger does not have the attempt's outcome yet.
+    package func discardWaiting(_ claim: ClaimID, as failure: JobFailure) async throws -> Bool {
+        let query = SQL.discardWaiting(
+            subsystem: claim.identity.subsystem, key: claim.identity.key, token: claim.token, code: failure.code,
+            message: failure.message)
+        return try await pool.execute(query)?.state != JobState.running.rawValue
+    }
 }
 
 // MARK: Operators

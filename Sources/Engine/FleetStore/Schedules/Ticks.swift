@@ -67,7 +67,10 @@ extension CronCatchUp {
     /// - Parameters:
     ///   - ticks: a schedule's next ticks, in their order. The last one is never outdated, because it becomes the next tick.
     ///   - isWaiting: whether the first tick waits for an earlier run.
-    package func outdated(among ticks: [PostgresTimestamp], at now: PostgresTimestamp, isWaiting: Bool) -> Int {
+    ///   - isInterval: whether many ticks can be younger than a minute. `skip` then keeps only the latest of them.
+    package func outdated(
+        among ticks: [PostgresTimestamp], at now: PostgresTimestamp, isWaiting: Bool, isInterval: Bool = false
+    ) -> Int {
         let due = ticks.count { $0 <= now }
         let missedBefore = now.microsecondsSinceUnixEpoch - Self.missedAfterMicroseconds
         let outdated =
@@ -76,7 +79,8 @@ extension CronCatchUp {
             case (.all, true): due - DueTick.waitingMax
             // A tick that waits for an earlier run was not missed. So we keep the latest due tick, even with `skip`.
             case (.last, _), (.skip, true): due - 1
-            case (.skip, false): ticks.count { $0.microsecondsSinceUnixEpoch < missedBefore }
+            case (.skip, false):
+                max(ticks.count { $0.microsecondsSinceUnixEpoch < missedBefore }, isInterval ? due - 1 : 0)
             }
         return max(0, min(outdated, ticks.count - 1))
     }
@@ -127,7 +131,9 @@ extension FleetStore {
                 term: term, name: tick.name, expression: tick.expression.description, zone: tick.zone,
                 catchUp: tick.catchUp.rawValue,
                 waitsFor: tick.waitsFor, ticks: moments.ticks,
-                outdated: tick.catchUp.outdated(among: moments.ticks, at: moments.now, isWaiting: tick.waitsFor != nil))
+                outdated: tick.catchUp.outdated(
+                    among: moments.ticks, at: moments.now, isWaiting: tick.waitsFor != nil,
+                    isInterval: tick.expression.intervalSeconds != nil))
             return try await pool.execute(handling).map { row in
                 let kinds: [String: TickOutcome.Kind] = ["created": .created, "waiting": .waiting, "locked": .locked]
                 return TickOutcome(
