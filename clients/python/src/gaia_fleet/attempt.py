@@ -11,7 +11,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Any, Literal
+from typing import Any, Literal, get_args
 from weakref import WeakSet
 
 from . import values
@@ -22,6 +22,7 @@ from .options import milliseconds
 from .record import Record
 
 Reason = Literal["cancelled", "timeout", "deadline", "handed-back", "lost"]
+REASONS: tuple[Reason, ...] = get_args(Reason)
 Request = Callable[["Attempt", str, dict[str, Any], int], Any]
 """Sends a verb with its members for an attempt. The server can wait for the given seconds."""
 
@@ -32,6 +33,16 @@ LOG_LINES_MAX = 500
 LOG_LINE_BYTES_MAX = 2000
 PAUSE_MAX = timedelta(days=1)
 current: ContextVar["Attempt | None"] = ContextVar("attempt", default=None)
+_in_worker = threading.Event()
+
+
+def mark_worker_process() -> None:
+    _in_worker.set()
+
+
+def is_in_handler() -> bool:
+    """A thread that a handler starts has no context. So all code in a worker's process counts."""
+    return _in_worker.is_set() or ((attempt := current.get()) is not None and not attempt.has_ended)
 
 
 @dataclass(frozen=True)

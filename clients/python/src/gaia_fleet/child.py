@@ -1,11 +1,11 @@
-"""A process that runs handlers: the async ones in one event loop, and each plain one in a thread.
+"""A process that runs handlers. Its main thread runs either one plain handler, or the event loop of the async ones.
 
-It gets orders from the supervisor as pickles. It answers in lines of JSON, which cannot make the supervisor import anything.
+With `--threads`, plain handlers run in threads instead. Two more threads read the supervisor's orders and send progress.
+Orders are pickles. The answers are lines of JSON, which cannot make the supervisor import anything.
 """
 
 import asyncio
-import logging
-import mmap
+import gc
 import os
 import pickle
 import signal
@@ -13,188 +13,197 @@ import socket
 import sys
 import threading
 import time
-import traceback
-import weakref
-from collections.abc import Callable
-from concurrent import futures
-from concurrent.futures import thread
-from contextlib import suppress
-from contextvars import Context, ContextVar
-from dataclasses import dataclass, field
-from functools import cached_property, partial
+from contextlib import nullcontext, suppress
+from contextvars import Context
+from fnmatch import fnmatchcase
+from functools import partial
 from queue import SimpleQueue
-from typing import Any, TypeVar
+from typing import Any, NoReturn
 
-from . import runner, traces
-from .attempt import PROTECTED, Attempt, JobLog, Outcome, Reason, current
+from . import runner, system, traces
+from .attempt import PROTECTED, REASONS, Attempt, Outcome, current, mark_worker_process
 from .connection import OwnThread, log, to_json
 from .fleet import Fleet
-from .hooks import around
-from .system import children, or_exit, start_thread
+from .hooks import Hooks, around
+from .interrupts import SIGNAL, Interrupter
+from .logs import restore_logging
+from .loop import Loop, Running, note_programs, running
+from .system import or_exit, start_thread
 
-T = TypeVar("T")
 TICK_SECONDS = 0.2  # How often progress and log lines go to the supervisor.
-BLOCKED_SECONDS = 1
 ORPHANS_MAX = 100  # Only its exit frees a process of their zombies. To reap them could take the status of a subprocess.
-SHARED_THREADS_PER_JOB = 4  # For further calls a job gets a pool of its own, so that hung calls hold up no other job.
-NO_JOB = -1  # In place of the slot of a job, if other code blocks the event loop.
-_job_log = JobLog()
+Epoch = tuple[str, int, float]  # The worker's path and epoch, and how long a stopped handler waits for the record of a step.
+Claims = dict[int, dict[str, Any]]  # By the number of their slot.
 
 
-@dataclass(eq=False)
-class Running:
-    slot: int
-    attempt: Attempt
-    sent_progress: object
-    older_threads: list[threading.Thread]
-    has_begun: bool = False
-    task: asyncio.Task[None] | None = None  # The loop does not keep its tasks alive.
-    threads: list[futures.Future[Any]] = field(default_factory=list)  # Its calls of `asyncio.to_thread` that have not ended.
-    executor: futures.Executor | None = None  # For the calls that get no shared thread.
-
-    @cached_property
-    def tasks(self) -> weakref.WeakSet[asyncio.Task[Any]]:
-        """Those that its handler has made."""
-        return weakref.WeakSet()
-
-
-_running: ContextVar[Running | None] = ContextVar("running", default=None)
-
-
-class _Executor(futures.ThreadPoolExecutor):
-    """The default executor of the loop. A thread goes on when its task is cancelled, so its job must know it."""
-
-    def submit(self, function: Callable[..., T], /, *arguments: Any, **keywords: Any) -> futures.Future[T]:
-        executor: Any = super()
-        if (job := _running.get()) and len(job.threads) >= SHARED_THREADS_PER_JOB:
-            executor = job.executor = job.executor or futures.ThreadPoolExecutor()
-        future: futures.Future[T] = executor.submit(Context().run, partial(function, *arguments, **keywords))
-        if job:
-            job.threads.append(future)
-            future.add_done_callback(job.threads.remove)
-        return future
-
-
-def _make_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
-    task = asyncio.Task(coroutine, loop=loop, **options)
-    if job := _running.get():
-        job.tasks.add(task)
-    return task
+def run(fleet: Fleet, supervisor: int, tickets: int, memory: int) -> NoReturn:
+    """Takes the descriptors that the fork server has passed on."""
+    gc.freeze()  # The collector and the search for stray threads then skip what the import has made.
+    try:
+        Child(fleet, socket.socket(fileno=supervisor), tickets, system.SharedMemory(memory)).run()
+    except BaseException as error:
+        sys.excepthook(type(error), error, error.__traceback__)  # It prints the error, and Sentry listens there.
+        system.exit_despite_threads(1)
+    system.exit_despite_threads(0)
 
 
 class Child:
-    def __init__(self, fleet: Fleet, supervisor: socket.socket, begun: mmap.mmap) -> None:
-        self.fleet, self.supervisor, self.begun, self.pid = fleet, supervisor, begun, os.getpid()
+    def __init__(self, fleet: Fleet, supervisor: socket.socket, tickets: int, memory: system.SharedMemory) -> None:
+        self.fleet, self.supervisor, self.tickets, self.memory, self.pid = fleet, supervisor, tickets, memory, os.getpid()
+        supervisor.setblocking(True)
+        self.orders = supervisor.makefile("rb")
         self.draining = threading.Event()
-        self.plain_jobs: SimpleQueue[Running] = SimpleQueue()
-        self.loop: asyncio.AbstractEventLoop | None = None
-        self.loop_thread = 0
-        self.blocker: int | None = None
+        self.for_main_thread: SimpleQueue[tuple[Epoch, Claims] | None] = SimpleQueue()  # None ends the process.
+        self.for_threads: SimpleQueue[Running] = SimpleQueue()
+        self.loop: Loop | None = None
         self.must_retire = False
         self.lock = threading.Lock()  # It guards the socket and the members below.
         self.jobs: dict[int, Running] = {}
         self.updates: list[object] = []
-        self.threads = self.plain_count = self.not_begun = 0
+        self.threads = self.not_begun = 0
 
     def run(self) -> None:
         """Returns when the supervisor has no more jobs for this process."""
         os.register_at_fork(after_in_child=_reset_forked_process)
-        self.supervisor.setblocking(True)
-        orders = self.supervisor.makefile("rb")
-        with around(self.fleet.hooks, lambda hook: hook.process()):
-            _restore_logging()
-            start_thread(self.tick)
-            with self.lock:
-                self.send()  # The first message says that the process is ready.
-            while orders.peek(1) and (order := pickle.load(orders)) != ("exit",):
+        mark_worker_process()
+        note_programs()
+        hooks, has_async_types = self.fleet.hooks, self.introduce(*pickle.load(self.orders))
+        with around(hooks, lambda hook: hook.process()):
+            if has_async_types or any(type(hook).process_async is not Hooks.process_async for hook in hooks):
+                self.loop = Loop()
+            with self.loop.inside(hooks) if self.loop else nullcontext():
+                restore_logging()
+                start_thread(self.read_orders)
+                start_thread(self.tick)
+                with self.lock:
+                    self.send()  # This message says that the process is ready.
+                while batch := self.wait_for_batch():
+                    self.run_batch(*batch)
+
+    def introduce(self, patterns: list[str], is_first: bool) -> bool:
+        """Tells the supervisor what the import has declared. Returns whether this worker runs async handlers."""
+        definitions, connection = self.fleet.definitions, self.fleet.connection
+        types = {
+            name: {"description": one.description, "is_async": one.is_async, "timeout_seconds": one.timeout.total_seconds()}
+            for name, one in definitions.items()
+            if any(fnmatchcase(name, pattern) for pattern in patterns)
+        }
+        schedules = [one for one in self.fleet._schedule_documents() if one["type"] in types] if is_first else []
+        application = {"url": connection.url, "token": connection.token, "declared": list(definitions)}
+        self.supervisor.sendall(to_json({"application": application | {"types": types, "schedules": schedules}}) + b"\n")
+        return any(definitions[name].is_async for name in types)
+
+    # Orders
+
+    def read_orders(self) -> None:
+        with suppress(ConnectionError):  # The supervisor has ended.
+            while self.orders.peek(1) and (order := pickle.load(self.orders)) != ("exit",):
                 self.obey(*order)
+        self.give_to_main_thread(None)
 
     def obey(self, order: str, *arguments: Any) -> None:
         match order:
+            case "run":
+                self.give_to_main_thread(arguments)
             case "start":
                 self.start(*arguments)
             case "stop":
-                self.stop(*arguments)
+                if job := self.jobs.get(*arguments):
+                    self.look_for_stop(job)
             case "drain":
                 self.draining.set()
             case "log":
                 log.error("%s", *arguments)
 
-    def start(self, path: str, epoch: int, grace_seconds: float, claims: dict[int, dict[str, Any]]) -> None:
+    def give_to_main_thread(self, batch: tuple[Epoch, Claims] | None) -> None:
+        self.for_main_thread.put(batch)
+        if self.loop:
+            self.loop.wake()
+
+    def accept(self, epoch: Epoch, claims: Claims) -> list[Running]:
+        path, number, grace_seconds = epoch
+
         def request(attempt: Attempt, verb: str, body: dict[str, Any], wait: int) -> Any:
             return self.fleet.connection.request(
                 "POST",
                 f"{path}/{verb}",
-                {"epoch": epoch, **body},
+                {"epoch": number, **body},
                 wait=wait,
                 traceparent=traces.traceparent(),
                 retry_while=lambda: not attempt.has_ended,
             )
 
-        _restore_logging()
-        for_loop: list[Running] = []
-        for_threads: list[Running] = []
+        restore_logging()
         older_threads = threading.enumerate()
         with self.lock:
             for slot, claim in claims.items():
                 attempt = Attempt(claim, self.fleet.definitions[claim["type"]], request, self.draining)
                 attempt.grace_seconds = min(attempt.grace_seconds, grace_seconds)
-                self.jobs[slot] = Running(slot, attempt, attempt.progress, older_threads)
                 attempt.on_protection = partial(self.note_protection, slot)
-                (for_loop if attempt.definition.is_async else for_threads).append(self.jobs[slot])
+                self.jobs[slot] = Running(slot, attempt, attempt.progress, older_threads)
             self.not_begun += len(claims)
-            self.plain_count += len(for_threads)
-        try:
-            self.start_threads(needs_loop=bool(for_loop))
-        except (RuntimeError, OSError) as error:
-            log.error("process %d gives back %d jobs and is replaced: %s", self.pid, len(claims), error)
-            self.must_retire = True
-            for job in for_threads + for_loop:
-                self.give_back(job)
-            return
-        for job in for_threads:
-            self.plain_jobs.put(job)
-        if for_loop and self.loop:
-            self.loop.call_soon_threadsafe(or_exit, self.start_tasks, for_loop)
+            return [self.jobs[slot] for slot in claims]
 
-    def start_threads(self, needs_loop: bool) -> None:
-        while self.threads < self.plain_count:  # A ThreadPoolExecutor would cost more than all else in a short job.
-            start_thread(self.run_plain_jobs)
-            self.threads += 1
-        if needs_loop and not self.loop:
-            loop = asyncio.new_event_loop()
-            loop.set_default_executor(
-                _Executor(max_workers=SHARED_THREADS_PER_JOB * len(self.begun), thread_name_prefix="gaia-fleet")
-            )
-            loop.set_task_factory(_make_task)
-            start_thread(self.run_loop, loop)
-            self.loop = loop
-
-    def stop(self, slot: int, reason: Reason) -> None:
-        if job := self.jobs.get(slot):
-            job.attempt.stop(reason)
+    def look_for_stop(self, job: Running) -> None:
+        if reason := self.memory.stops[job.slot]:
+            job.attempt.stop(REASONS[reason - 1])
 
     def note_protection(self, slot: int, is_protected: bool) -> None:
         """The supervisor must not take the grace of a step for a hang. A message could come too late."""
         if (job := self.jobs.get(slot)) and job.attempt is current.get() and os.getpid() == self.pid:
-            self.begun[slot] = PROTECTED if is_protected else 1
+            self.memory.begun[slot] = PROTECTED if is_protected else 1
 
-    # Running. Each job gets an empty context, because even a copy would share the objects in its variables.
+    # Plain handlers in the main thread. Each job gets an empty context, because a copy would share the objects in its variables.
 
-    def run_plain_jobs(self) -> None:
-        while True:
-            Context().run(self.run_plain, self.plain_jobs.get())
+    def wait_for_batch(self) -> tuple[Epoch, Claims] | None:
+        if self.loop:
+            self.loop.run_until(self.for_main_thread.qsize)
+        return self.for_main_thread.get()
 
-    def run_plain(self, job: Running) -> None:
+    def run_batch(self, epoch: Epoch, claims: Claims) -> None:
+        """Each job after the first needs a ticket. The supervisor takes the tickets of jobs that it wants back."""
+        for slot, claim in claims.items():
+            [job] = self.accept(epoch, {slot: claim})
+            signal.signal(SIGNAL, Interrupter(job.attempt, partial(self.look_for_stop, job)))
+            outcome = Context().run(self.run_plain, job)
+            # After the outcome, the pipe can have the tickets of the next batch. So we take ours first.
+            goes_on = not job.attempt.stopped.done() and not self.must_retire and system.Tickets.take(self.tickets, 1)
+            self.finish(job, outcome)
+            if not goes_on:
+                return
+
+    def run_plain(self, job: Running) -> Outcome:
         self.begin(job)
-        self.finish(job, runner.run_plain(job.attempt, self.fleet.hooks))
+        outcome = runner.run_plain(job.attempt, self.fleet.hooks)
+        self.exit_if_forked(job)
+        return outcome
 
-    def run_loop(self, loop: asyncio.AbstractEventLoop) -> None:
-        """A handler can stop the loop that all share, for example with `sys.exit` in a task. That task keeps its error."""
-        self.loop_thread = threading.get_ident()
+    # Handlers that share the process
+
+    def start(self, epoch: Epoch, claims: Claims) -> None:
+        jobs = self.accept(epoch, claims)
+        with self.lock:
+            needed = sum(not job.attempt.definition.is_async for job in self.jobs.values())
+        try:
+            while self.threads < needed:  # A ThreadPoolExecutor would cost more than all else in a short job.
+                start_thread(self.run_in_thread)
+                self.threads += 1
+        except (RuntimeError, OSError) as error:
+            log.error("process %d gives back %d jobs and is replaced: %s", self.pid, len(jobs), error)
+            self.must_retire = True
+            for job in jobs:
+                self.give_back(job)
+            return
+        for job in jobs:
+            if not job.attempt.definition.is_async:
+                self.for_threads.put(job)
+        if self.loop and (for_loop := [job for job in jobs if job.attempt.definition.is_async]):
+            self.loop.call(or_exit, self.start_tasks, for_loop)
+
+    def run_in_thread(self) -> None:
         while True:
-            with suppress(SystemExit, KeyboardInterrupt):
-                loop.run_forever()
+            job = self.for_threads.get()
+            self.finish(job, Context().run(self.run_plain, job))
 
     def start_tasks(self, jobs: list[Running]) -> None:
         for job in jobs:
@@ -202,9 +211,9 @@ class Child:
             job.task.add_done_callback(partial(or_exit, self.check_task, job))
 
     async def run_async(self, job: Running) -> None:
-        _running.set(job)
         self.begin(job)
         outcome = await runner.run(job.attempt, self.fleet.hooks)
+        self.exit_if_forked(job)
         job.executor = None  # Its threads end after their calls.
         if job.attempt.stopped.done() and (left := [task for task in job.tasks if not task.done()]):
             # They count like threads. To cancel them could break what other jobs share, such as a pool of connections.
@@ -219,22 +228,26 @@ class Child:
             self.give_back(job)
 
     def give_back(self, job: Running) -> None:
-        self.begin(job)
+        Context().run(self.begin, job)
         self.finish(job, Outcome("release", {}))
 
-    # A message costs more than a short job. So outcomes wait while other jobs of their batch are about to begin.
+    # A message costs more than a short job. So outcomes wait while other jobs that share the process are about to begin.
 
     def begin(self, job: Running) -> None:
+        running.set(job)
         with self.lock:
             self.not_begun -= 1
             if self.updates and not self.not_begun:
                 self.send()
-        self.begun[job.slot] = job.has_begun = True
+        self.memory.begun[job.slot] = job.has_begun = True
+        self.look_for_stop(job)
 
-    def finish(self, job: Running, outcome: Outcome) -> None:
+    def exit_if_forked(self, job: Running) -> None:
         if os.getpid() != self.pid:  # The handler has forked, and its copy has ended. Only the original reports.
             error = job.attempt.error
             os._exit(error.code if isinstance(error, SystemExit) and isinstance(error.code, int) else int(error is not None))
+
+    def finish(self, job: Running, outcome: Outcome) -> None:
         is_stopped = job.attempt.stopped.done()
         for new in set(threading.enumerate()).difference(job.older_threads) if is_stopped else ():
             if not isinstance(new, OwnThread) and not new.name.startswith("gaia-fleet"):
@@ -243,95 +256,44 @@ class Child:
             self.must_retire = True  # They may never end, and would fill the executor.
             if is_stopped or outcome.verb != "complete":  # The next attempt must not run beside them.
                 with self.lock:
-                    self.updates.append((job.slot, "pending", vars(outcome), job.attempt.take_lines(), False, False))
+                    self.updates.append((job.slot, "pending", vars(outcome), job.attempt.take_lines(), None, False))
                     self.send()
                 threads[0].add_done_callback(lambda _: or_exit(self.finish, job, outcome))
                 return
+        programs = [program.pid for program in job.programs] if is_stopped else None
         with self.lock:
             del self.jobs[job.slot]
-            self.plain_count -= not job.attempt.definition.is_async
             if job.attempt.progress is not job.sent_progress:
-                self.updates.append((job.slot, "progress", job.attempt.progress, {}, False, False))
-            self.updates.append(
-                (job.slot, outcome.verb, outcome.members, job.attempt.take_lines(), is_stopped, outcome.is_logged)
-            )
+                self.updates.append((job.slot, "progress", job.attempt.progress, {}, None, False))
+            self.updates.append((job.slot, outcome.verb, outcome.members, job.attempt.take_lines(), programs, outcome.is_logged))
             if not self.not_begun:
                 self.send()
 
     def send(self) -> None:
         updates, self.updates = self.updates, []
+        message = {"updates": updates, "blocker": self.loop and self.loop.blocker, "must_retire": self.must_retire}
         with suppress(ConnectionError):  # The supervisor has ended, and so the fork server kills this process.
-            self.supervisor.sendall(
-                to_json({"updates": updates, "blocker": self.blocker, "must_retire": self.must_retire}) + b"\n"
-            )
+            self.supervisor.sendall(to_json(message) + b"\n")
 
     def tick(self) -> None:
         """Sends a message even without news, so that the supervisor notices if a handler keeps Python's global lock."""
-        last, since = None, 0.0
         while True:
             time.sleep(TICK_SECONDS)
             with suppress(OSError):  # Handlers can use up the file descriptors. The next tick looks again.
-                if len(children()) > ORPHANS_MAX:
+                if len(system.children()) > ORPHANS_MAX:
                     self.must_retire = True
-            callback = self.current_callback()
-            if callback is not last:
-                last, since, self.blocker = callback, time.monotonic(), None
-            elif callback and self.blocker is None and time.monotonic() - since >= BLOCKED_SECONDS:
-                self.name_blocker(callback)
+            if self.loop:
+                self.loop.watch(self.jobs.copy().values())
             with self.lock:
                 for job in self.jobs.values():
                     progress, lines = job.attempt.progress, job.attempt.take_lines()
                     if lines or progress is not job.sent_progress:
                         job.sent_progress = progress
-                        self.updates.append((job.slot, "progress", progress, lines, False, False))
+                        self.updates.append((job.slot, "progress", progress, lines, None, False))
                 self.send()
-
-    def current_callback(self) -> Any:
-        """The `asyncio.Handle` that the loop is running. Its context belongs to a job, also in the job's other tasks."""
-        frame = sys._current_frames().get(self.loop_thread)
-        while frame and frame.f_code is not asyncio.Handle._run.__code__:
-            frame = frame.f_back
-        return frame and frame.f_locals.get("self")
-
-    def name_blocker(self, callback: Any) -> None:
-        job: Running | None = callback._context.get(_running)
-        self.blocker = job.slot if job and self.jobs.get(job.slot) is job else NO_JOB
-        log.warning(
-            "%s blocks the event loop, so other async handlers wait; use a plain handler or a step for this code:\n%s",
-            f"the handler of {job.attempt.claim['id']}" if job else "code outside of a job",
-            "".join(traceback.format_stack(sys._current_frames()[self.loop_thread], limit=5)).rstrip(),
-        )
-
-
-class _AlwaysEnabled(logging.Logger):
-    """By default, `dictConfig` disables all loggers that exist. A handler can call it just before its own error is logged."""
-
-    disabled: Any = property(lambda _: False, lambda _, value: None)
-
-    def _log(self, level: int, message: object, *arguments: Any, **options: Any) -> None:  # type: ignore[override]
-        """The application's filters can raise errors, for example outside of a request. That must not end a thread."""
-        try:
-            super()._log(level, message, *arguments, **options, stacklevel=2)  # type: ignore[misc]
-        except Exception:
-            print(f"gaia-fleet: cannot log {message!r} with {arguments}\n{traceback.format_exc()}", file=sys.stderr)
-
-
-def log_to_standard_error() -> None:
-    """Does nothing to handlers that the application has configured."""
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
-    log.__class__ = _AlwaysEnabled
-
-
-def _restore_logging() -> None:
-    """The application can configure logging at any time, which also removes the handlers of the root logger."""
-    if _job_log not in logging.root.handlers:
-        log_to_standard_error()
-        logging.root.addHandler(_job_log)
 
 
 def _reset_forked_process() -> None:
     """A process that a handler forks, for example with `multiprocessing`, is not a worker."""
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    # Older Pythons would join the pool thread that has forked, which is the process itself, and exit with 1.
-    getattr(thread, "_threads_queues", {}).clear()

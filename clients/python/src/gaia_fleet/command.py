@@ -2,7 +2,6 @@
 
 import argparse
 import gc
-import importlib
 import json
 import math
 import os
@@ -15,17 +14,18 @@ import time
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from functools import partial
-from typing import Any, NoReturn
 
-from . import __version__, health, system
-from .child import log_to_standard_error
+from . import __version__, boot, health, system
 from .connection import Connection, log
 from .errors import FleetError
-from .fleet import Fleet
-from .forkserver import JOBS_MAX, ForkServer
-from .pool import EXIT_SECONDS, Limits, Pool, Rules
+from .forkserver import ForkServer
+from .logs import log_to_standard_error
+from .pool import EXIT_SECONDS, Limits, Pool
+from .system import JOBS_MAX
 from .worker import AbortError, Worker
 
+SLOTS = 10
+PROCESSES = range(2, 9)  # The default is the number of processors, within this range.
 GC_OBJECTS = 50_000  # With Python's default, each batch of jobs starts the supervisor's collector, which finds nothing.
 RELOAD_POLL_SECONDS = 0.5
 UNWATCHED_FOLDERS = ("site-packages", "node_modules", "__pycache__")
@@ -42,27 +42,30 @@ def main() -> None:
     _add_worker_options(worker)
     arguments = parser.parse_args()
     if arguments.command == "types":
-        definitions = _load(arguments.fleet).definitions
+        definitions = boot.load(arguments.fleet).definitions
         print(json.dumps({name: definition.description["schema"] for name, definition in definitions.items()}, indent=2))
-    elif arguments.processes > arguments.slots:
-        parser.error(f"{arguments.processes} processes need at least as many --slots")
-    elif arguments.max_memory and sys.platform != "linux":
-        parser.error("--max-memory needs Linux")
+    elif (arguments.processes or 1) * (arguments.threads or arguments.slots or 1) > JOBS_MAX:
+        parser.error(f"a worker can run {JOBS_MAX} jobs at once; lower --processes, --threads or --slots, and run more workers")
+    elif arguments.max_memory and not system.private_bytes(os.getpid()):
+        parser.error("--max-memory needs Linux, with /proc/PID/smaps_rollup")
     else:
         sys.exit(_supervise(arguments))
 
 
 def _add_worker_options(worker: argparse.ArgumentParser) -> None:
-    add, per_process = worker.add_argument, worker.add_mutually_exclusive_group().add_argument
-    add("--slots", type=partial(_number, JOBS_MAX), default=10, help="how many jobs run at once, from 1 to 100 (10)")
-    add("--processes", type=partial(_number, JOBS_MAX), default=1, help="how many processes share these jobs (1)")
-    per_process("--max-jobs", type=partial(_number, 10**9), default=math.inf, help="replace a process after this many jobs")
-    per_process("--process-per-job", action="store_true", help="give each job a new process")
-    add("--max-memory", type=_bytes, help="replace a process whose resident memory is above this, such as 500MiB")
+    add, shared, jobs = worker.add_argument, worker.add_mutually_exclusive_group().add_argument, partial(_number, 1, JOBS_MAX)
+    add("--processes", type=jobs, help="how many processes run handlers (one for each processor, from 2 to 8)")
+    shared("--slots", type=jobs, help=f"how many async handlers a process runs at once ({SLOTS})")
+    shared("--threads", type=jobs, help="run plain handlers in threads, and this many jobs of any kind in a process")
+    add("--prefetch", type=partial(_number, 0, JOBS_MAX), default=JOBS_MAX, help="the most short jobs to claim ahead (100)")
+    add("--preload", action="store_true", help="import once and fork, so that the processes share memory and start fast")
+    add("--max-jobs", type=partial(_number, 1, 10**9), default=math.inf, help="replace a process after this many jobs")
+    add("--max-memory", type=_bytes, help="replace a process that has grown by this since its start, such as 500MiB")
+    add("--start-timeout", type=_seconds, default=math.inf, help="how long the import and the start hooks can take (no limit)")
     add("--grace", type=_seconds, default="5s", help="how long a handler can take to stop before it is killed (5s)")
     add("--drain", type=_seconds, default="25s", help="how long jobs can go on after SIGTERM (25s)")
     add("--types", action="extend", type=lambda text: text.split(","), help="run only these, such as 'shop.pay.v1,mail.*'")
-    add("--health-listen", type=health.address, metavar="[HOST:]PORT", help="answer GET /health here (host 127.0.0.1)")
+    add("--health-listen", type=health.address, metavar="[HOST:]PORT", help="answer /livez and /readyz here (host 127.0.0.1)")
     add("--reload", action="store_true", help="restart when a Python file under this directory changes, for development")
     add("--name", default=f"python-{secrets.token_hex(4)}", help="a name that no other worker has (random)")
     add("--release", help="your name for this version of the handlers")
@@ -72,7 +75,7 @@ def _supervise(arguments: argparse.Namespace) -> int:
     """Returns the exit status. To reload, the worker drains, and then runs its command again."""
     sources = _sources() if arguments.reload else {}
     sys.dont_write_bytecode |= arguments.reload  # Python's cache misses a change in the same second that keeps the size.
-    server = ForkServer(partial(_load, arguments.fleet))
+    server = ForkServer(arguments.fleet, arguments.preload)
     log_to_standard_error()
     stops: list[float] = []
     is_signalled, has_changed = False, threading.Event()
@@ -117,30 +120,64 @@ def _sources() -> dict[str, int]:
 
 
 def _work(arguments: argparse.Namespace, server: ForkServer, stops: list[float]) -> int:
-    while not server.has_news(0.1):
-        if stops:
-            server.close(0)
-            return 0
-    if not (application := server.application()):
-        status = server.close(EXIT_SECONDS)
-        log.error("cannot start %s: the process that imports it %s", arguments.fleet, system.describe_exit(status))
-        return status if status > 0 else os.EX_SOFTWARE
     gc.set_threshold(GC_OBJECTS)
-    jobs_per_process = 1 if arguments.process_per_job else arguments.max_jobs
-    pool = Pool(server, Limits(arguments.slots, arguments.processes, jobs_per_process, arguments.max_memory, arguments.grace))
+    pool, worker = Pool(server, _limits(arguments), arguments.types or ["*"]), None
     try:
-        connection, types = Connection(application["url"], application["token"]), _choose(application["types"], arguments.types)
-        worker = Worker(connection, pool, types, name=arguments.name, drain_seconds=arguments.drain, release=arguments.release)
         if arguments.health_listen:
-            health.serve(arguments.health_listen, worker.problem)
-        worker.run(stops, [schedule for schedule in application["schedules"] if schedule["type"] in types])
-        return 0
+            health.serve(arguments.health_listen, lambda: worker.problem() if worker else "the application is being imported")
+        with pool.changed:
+            while not (pool.application or stops or pool.is_broken or pool.failed_import is not None):
+                pool.sweep()
+                pool.changed.wait(0.1)
+        if pool.application:
+            _check(arguments, pool)
+            connection = Connection(pool.application["url"], pool.application["token"])
+            worker = Worker(connection, pool, name=arguments.name, drain_seconds=arguments.drain, release=arguments.release)
+            worker.run(stops, pool.application["schedules"])
     except (AbortError, FleetError, ValueError) as error:
         return _explain(error)
     finally:
-        with pool.changed:
-            pool.close()
-        server.close(EXIT_SECONDS)
+        if pool.application:
+            with pool.changed:
+                pool.close()
+        pool.is_closed = True
+        status = server.close(EXIT_SECONDS if pool.application or pool.is_broken else 0)
+    if pool.changed_types and not stops:
+        log.error("the code of %s has changed on disk; start the worker again to register it", ", ".join(pool.changed_types))
+        return os.EX_TEMPFAIL
+    if pool.application or stops:
+        return 0
+    status = status if pool.failed_import is None else pool.failed_import
+    log.error("cannot start %s: the process that imports it %s", arguments.fleet, system.describe_exit(status))
+    return status if status > 0 else os.EX_SOFTWARE
+
+
+def _limits(arguments: argparse.Namespace) -> Limits:
+    processors = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
+    shared = arguments.threads or arguments.slots
+    processes = arguments.processes or min(max(processors, PROCESSES[0]), PROCESSES[-1], JOBS_MAX // (shared or 1))
+    return Limits(
+        processes=processes,
+        shared_jobs=shared or min(SLOTS, JOBS_MAX // processes),
+        has_threads=bool(arguments.threads),
+        prefetch=arguments.prefetch,
+        jobs_per_process=arguments.max_jobs,
+        memory_bytes=arguments.max_memory,
+        grace_seconds=arguments.grace,
+        start_seconds=arguments.start_timeout,
+    )
+
+
+def _check(arguments: argparse.Namespace, pool: Pool) -> None:
+    """Refuses the options that do not fit the application."""
+    declared = pool.application["declared"]
+    for pattern in arguments.types or []:
+        if not any(fnmatchcase(name, pattern) for name in declared):
+            raise ValueError(f"'{pattern}' in --types matches none of {', '.join(declared)}")
+    if arguments.slots and not pool.has_shared_types:
+        raise ValueError("--slots is for async handlers, and this worker has only plain ones; use --processes or --threads")
+    if arguments.threads and all(rules.is_async for rules in pool.types.values()):
+        raise ValueError("--threads is for plain handlers, and this worker has only async ones; use --slots")
 
 
 def _explain(error: Exception) -> int:
@@ -150,36 +187,6 @@ def _explain(error: Exception) -> int:
     if isinstance(error, AbortError):
         return os.EX_SOFTWARE
     return os.EX_UNAVAILABLE if isinstance(error, FleetError) and not 400 <= error.status < 500 else os.EX_CONFIG
-
-
-def _choose(types: dict[str, Any], patterns: list[str] | None) -> dict[str, Rules]:
-    for pattern in patterns or []:
-        if not any(fnmatchcase(name, pattern) for name in types):
-            raise ValueError(f"'{pattern}' in --types matches none of {', '.join(types)}")
-    return {name: Rules(**rules) for name, rules in types.items() if any(fnmatchcase(name, one) for one in patterns or ["*"])}
-
-
-def _load(path: str) -> Fleet:
-    module, _, name = path.partition(":")
-    if not name or not all(re.fullmatch(r"[\w-]+", part) for part in module.split(".")):
-        _refuse(f"'{path}' does not name a module and its Fleet")
-    sys.path.insert(0, os.getcwd())
-    try:
-        loaded = importlib.import_module(module)
-    except ModuleNotFoundError as error:
-        if not f"{module}.".startswith(f"{error.name}."):  # The module exists, and one of its own imports has failed.
-            raise
-        _refuse(f"there is no module '{module}' in {os.getcwd()} or on Python's path")
-    if not hasattr(loaded, name):
-        _refuse(f"the module '{module}' has no '{name}'")
-    if not isinstance(fleet := getattr(loaded, name), Fleet) or not fleet.definitions:
-        _refuse(f"{path} is not a Fleet with handlers")
-    return fleet
-
-
-def _refuse(reason: str) -> NoReturn:
-    print(f"gaia-fleet: {reason}. Give MODULE:NAME, such as app:fleet for `fleet` in app.py.", file=sys.stderr)
-    sys.exit(os.EX_USAGE)
 
 
 def _seconds(text: str) -> float:
@@ -194,7 +201,7 @@ def _bytes(text: str) -> int:
     return int(match[1]) << {"MiB": 20, "GiB": 30}[match[2]]
 
 
-def _number(most: int, text: str) -> int:
-    if not (text.isdecimal() and 1 <= int(text) <= most):
-        raise argparse.ArgumentTypeError(f"give a number from 1 to {most}")
+def _number(least: int, most: int, text: str) -> int:
+    if not (text.isdecimal() and least <= int(text) <= most):
+        raise argparse.ArgumentTypeError(f"give a number from {least} to {most}")
     return int(text)

@@ -16,9 +16,9 @@ from typing import Any, Generic, Literal, ParamSpec, Protocol, TypeVar, Unpack, 
 from urllib.parse import quote
 
 from . import traces, transaction, values
-from .attempt import Definition, JobFacts
+from .attempt import Definition, JobFacts, is_in_handler
 from .connection import Connection, in_thread
-from .errors import FleetError, JobError
+from .errors import FleetError, JobError, StepError
 from .hooks import Hooks, around_send
 from .job import Job, PlainJob
 from .options import NewJob, Options, Schedule, members, milliseconds
@@ -340,19 +340,31 @@ class Handle(Generic[R]):
     # When the job was created, once we have seen it as it was sent. If its payload differs later, a retry has corrected it.
     _seen: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
 
-    def result(self, timeout: float | None = None) -> R:
-        """Waits for the output. Raises JobError if the job ends without one, or TimeoutError after `timeout` seconds."""
-        end = math.inf if timeout is None else time.monotonic() + timeout
+    def result(self, timeout: float | None = None, *, allow_in_handler: bool = False) -> R:
+        """Waits for the output. Raises JobError if the job ends without one, or TimeoutError after `timeout` seconds.
+
+        A handler must use `job.call` instead. If other workers run the job, `allow_in_handler` lets it wait here anyway.
+        """
+        end = self._end_of_wait(timeout, allow_in_handler)
         while not (outputs := self._poll(end, timeout)):
             pass
         return outputs[0]
 
-    async def result_async(self, timeout: float | None = None) -> R:
+    async def result_async(self, timeout: float | None = None, *, allow_in_handler: bool = False) -> R:
         """Does what `result` does, without blocking the event loop. If you cancel it, the job goes on."""
-        end = math.inf if timeout is None else time.monotonic() + timeout
+        end = self._end_of_wait(timeout, allow_in_handler)
         while not (outputs := await asyncio.wrap_future(in_thread(lambda: self._poll(end, timeout)))):
             pass
         return outputs[0]
+
+    def _end_of_wait(self, timeout: float | None, allow_in_handler: bool) -> float:
+        if timeout != 0 and not allow_in_handler and is_in_handler():
+            raise StepError(
+                "step.invalid",
+                f"a handler cannot wait for the result of {self.id}, because that job may need the handler's own slot. Use "
+                "job.call, which frees the slot while it waits. If other workers run that job, pass allow_in_handler=True",
+            )
+        return math.inf if timeout is None else time.monotonic() + timeout
 
     def _poll(self, end: float, timeout: float | None) -> list[R]:
         """Sends one request. The list has the output, or is empty if the job goes on."""

@@ -1,69 +1,56 @@
-"""The process that imports the application, and forks the children that run its handlers.
+"""The process that starts the children, and kills them and their programs if the supervisor dies or hangs until the lease ends.
 
-It runs no handler, so each child starts from the same state. It has its own session, so that it outlives a signal to the
-supervisor's process group. If the supervisor dies, or hangs until the lease ends, it kills the children and their programs.
+It has its own session, so that it outlives a signal to the supervisor's process group. Each child runs boot.py in a new
+interpreter. With `--preload`, this process imports the application, and each child is a copy of it.
 """
 
-import atexit
-import faulthandler
 import gc
 import json
 import math
-import mmap
 import os
+import re
 import select
 import signal
 import socket
 import struct
 import sys
+import threading
 import time
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
-from functools import partial
 from typing import Any, NoReturn
 
-from . import system
-from .child import Child
-from .connection import to_json
+from . import boot, child, system
+from .connection import log, to_json
 from .fleet import Fleet
 
-JOBS_MAX = 100  # The fleet gives a worker no more jobs at a time.
-_ORDER = struct.Struct("d")  # With a socket, an order asks for a child. Without one, it has the time to kill all children.
+_ORDER = struct.Struct("d")  # With descriptors, an order asks for a child. Without, it has the time to kill all children.
 
 
 class ForkServer:
-    """The supervisor's end. Make it before any thread."""
+    """The supervisor's end. Make it before any thread, and outside of `try`: the new process leaves through SystemExit."""
 
-    def __init__(self, load: Callable[[], Fleet]) -> None:
-        self.begun = mmap.mmap(-1, JOBS_MAX)
-        """A byte for each slot, which a child sets before it begins the job. That needs no message, and survives a crash."""
+    def __init__(self, path: str, preloads: bool) -> None:
+        memory = system.SharedMemory.create()
+        self.memory = system.SharedMemory(memory)
         self._socket, theirs = socket.socketpair()
-        self._lines = self._socket.makefile("rb")
         self.pid = os.fork()
         if self.pid == 0:
-            self._lines.close()
             self._socket.close()
-            _exit_after(partial(_start, load, theirs, self.begun))
+            _serve(path, preloads, theirs, memory)
         theirs.close()
-
-    def has_news(self, seconds: float) -> bool:
-        return bool(select.select([self._socket], [], [], seconds)[0])
-
-    def application(self) -> Any:
-        """Its `url`, `token`, `types` and `schedules`, or None if the import has failed."""
-        return json.loads(self._lines.readline() or "null")
 
     def events(self) -> Iterator[Any]:
         """`started` or `failed` for each fork in order, and `ended` for each child."""
         with suppress(ConnectionError):
-            yield from map(json.loads, self._lines)
+            yield from map(json.loads, self._socket.makefile("rb"))
 
-    def fork(self) -> socket.socket:
+    def fork(self, tickets: system.Tickets) -> socket.socket:
         """Returns the socket to a new child."""
         ours, theirs = socket.socketpair()
         with theirs, suppress(ConnectionError):  # The reader of the events notices that the fork server has died.
-            socket.send_fds(self._socket, [_ORDER.pack(0)], [theirs.fileno()])
+            socket.send_fds(self._socket, [_ORDER.pack(0)], [theirs.fileno(), tickets.reader])
         return ours
 
     def kill_children_at(self, moment: float) -> None:
@@ -84,104 +71,119 @@ class ForkServer:
         return os.waitstatus_to_exitcode(ended[1])
 
 
-def _start(load: Callable[[], Fleet], supervisor: socket.socket, begun: mmap.mmap) -> None:
+def _serve(path: str, preloads: bool, supervisor: socket.socket, memory: int) -> NoReturn:
     os.setsid()
-    system.die_with_parent(True)  # During the import, nothing reads the socket.
-    faulthandler.enable()
-    fleet = load()
-    # A service manager can signal all processes, but only the supervisor must react. Programs would inherit SIG_IGN.
-    for number in (*system.STOP_SIGNALS, signal.SIGCHLD):
-        signal.signal(number, lambda *_: None)
+    boot.ignore_stop_signals()
+    fleet = _preload(path) if preloads else None
+    finalizers = [one for one in gc.get_objects() if type(one) is weakref.finalize] if fleet else []
     gc.freeze()  # Otherwise the collector of each child would copy the memory that they share.
-    _flush()
-    if (pid := os.fork()) == 0:
-        _exit_after(partial(_describe, fleet, supervisor))
-    if os.waitpid(pid, 0)[1]:
-        sys.exit(1)
-    system.die_with_parent(False)
-    _Server(fleet, supervisor, begun).run()
+    if descriptors := _Server(supervisor).run():
+        os.setsid()
+        system.die_with_parent(True)
+        system.adopt_orphans()
+        for descriptor in (*descriptors, memory):
+            os.set_inheritable(descriptor, fleet is None)
+        if fleet is None:
+            command = [sys.executable, *_interpreter_options(), "-P", boot.__file__, path, *map(str, (*descriptors, memory))]
+            os.execve(sys.executable, command, os.environ | {boot.PATH_VARIABLE: json.dumps(sys.path)})
+        for finalizer in finalizers:  # What the import has made, such as a TemporaryDirectory, must outlive this child.
+            finalizer.atexit = False
+        child.run(fleet, descriptors[0], descriptors[1], memory)
+    system.exit_despite_threads(0)
 
 
-def _describe(fleet: Fleet, supervisor: socket.socket) -> None:
-    """The send hooks of the schedules can open connections, which the children must not inherit. So this has its own process."""
-    system.die_with_parent(True)
-    atexit._clear()  # The application goes on.
-    types = {
-        name: {"description": one.description, "is_async": one.is_async, "timeout_seconds": one.timeout.total_seconds()}
-        for name, one in fleet.definitions.items()
-    }
-    application = {"url": fleet.connection.url, "token": fleet.connection.token, "types": types}
-    supervisor.sendall(to_json(application | {"schedules": fleet._schedule_documents()}) + b"\n")
+def _interpreter_options() -> list[str]:
+    """Those of this process, such as `-X dev`."""
+    options = sys.orig_argv[1 : -len(sys.argv)]
+    if options and re.fullmatch(r"-[bBdEiIOPqRsSuvx]*[cm]", options[-1]):
+        options[-1] = options[-1][:-1]
+    return [option for option in options if option != "-"] + ["-B"] * sys.dont_write_bytecode
+
+
+def _preload(path: str) -> Fleet:
+    system.die_with_parent(True)  # During the import, nothing reads the socket.
+    before = system.connections()
+    fleet = boot.load_for_worker(path)
+    advice = "do that in Hooks.process, or leave out --preload"
+    if (monkey := sys.modules.get("gevent.monkey")) and monkey.is_anything_patched():
+        problem = "gevent must patch a new interpreter; leave out --preload"
+    elif peers := system.connections() - before:
+        problem = f"the import has connected to {min(peers)[1]}, and all processes would share that connection; {advice}"
+    else:
+        for thread in set(threading.enumerate()) - {threading.current_thread()}:
+            log.warning("the import has started the thread %s, which a forked process does not have; %s", thread.name, advice)
+        system.die_with_parent(False)
+        return fleet
+    print(f"gaia-fleet: {problem}", file=sys.stderr)
+    system.exit_despite_threads(os.EX_CONFIG)
 
 
 class _Server:
-    def __init__(self, fleet: Fleet, supervisor: socket.socket, begun: mmap.mmap) -> None:
-        self.fleet, self.supervisor, self.begun = fleet, supervisor, begun
+    def __init__(self, supervisor: socket.socket) -> None:
+        self.supervisor, self.pid = supervisor, os.getpid()
         self.children: dict[int, bool] = {}  # For each, whether it was killed because the lease ends.
         self.helpers = system.children()  # The import has started these. All others are programs of dead children.
         system.adopt_orphans()
         self.kill_at = math.inf
         self.signals, self.signal_writer = socket.socketpair()
         self.signal_writer.setblocking(False)
+        signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.set_wakeup_fd(self.signal_writer.fileno(), warn_on_full_buffer=False)
 
-    def run(self) -> None:
+    def run(self) -> list[int]:
+        """Returns in each new child, with its descriptors. The server returns none, when the supervisor has ended."""
         try:
-            with suppress(ConnectionError, EOFError):  # The supervisor has ended.
-                while True:
-                    self.serve()
+            with suppress(ConnectionError, EOFError):
+                while not (descriptors := self.serve()):
+                    pass
+                return descriptors
+            return []
         finally:
-            for pid in self.children:
-                system.kill_with_programs(pid)
-            for pid in self.children:
-                os.waitpid(pid, 0)
-            system.kill_children(spared=self.helpers)
+            signal.set_wakeup_fd(-1)
+            signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+            if os.getpid() == self.pid:
+                for pid in self.children:
+                    system.kill_with_programs(pid)
+                for pid in self.children:
+                    os.waitpid(pid, 0)
+                system.kill_children(spared=self.helpers)
+            for own in (self.supervisor, self.signals, self.signal_writer):
+                own.close()
 
-    def serve(self) -> None:
+    def serve(self) -> list[int]:
         seconds = min(max(self.kill_at - time.monotonic(), 0), 60)
         readable = select.select([self.supervisor, self.signals], [], [], seconds)[0]
+        if self.signals in readable:
+            self.signals.recv(4096)
+            self.reap()
         if self.supervisor in readable:
-            order, descriptors, _, _ = socket.recv_fds(self.supervisor, _ORDER.size, 1)
+            order, descriptors, _, _ = socket.recv_fds(self.supervisor, _ORDER.size, 2)
             if not order:
                 raise EOFError
             if descriptors:
-                self.fork(descriptors[0])
-            else:
-                [self.kill_at] = _ORDER.unpack(order)
+                return self.fork(descriptors)
+            [self.kill_at] = _ORDER.unpack(order)
         elif time.monotonic() >= self.kill_at:
             self.kill_at, self.children = math.inf, dict.fromkeys(self.children, True)
             for pid in self.children:
                 system.kill_with_programs(pid)
-        if self.signals in readable:
-            self.signals.recv(4096)
-            self.reap()
+        return []
 
-    def fork(self, descriptor: int) -> None:
-        _flush()
+    def fork(self, descriptors: list[int]) -> list[int]:
+        sys.stdout.flush()
+        sys.stderr.flush()
         try:
             pid = os.fork()
         except OSError as error:
+            self.tell(event="failed", error=str(error))
+        else:
+            if pid == 0:
+                return descriptors
+            self.children[pid] = False
+            self.tell(event="started", pid=pid)
+        for descriptor in descriptors:
             os.close(descriptor)
-            return self.tell(event="failed", error=str(error))
-        if pid == 0:
-            _exit_after(partial(self.become_child, descriptor))
-        os.close(descriptor)
-        self.children[pid] = False
-        self.tell(event="started", pid=pid)
-
-    def become_child(self, descriptor: int) -> None:
-        os.setsid()
-        system.die_with_parent(True)
-        system.adopt_orphans()
-        signal.set_wakeup_fd(-1)
-        signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-        for inherited in (self.supervisor, self.signals, self.signal_writer):
-            inherited.close()
-        # What the import has made, such as a TemporaryDirectory, must outlive this child.
-        for finalizer in list(getattr(weakref.finalize, "_registry", ())):
-            finalizer.atexit = False
-        os.set_inheritable(descriptor, False)
-        Child(self.fleet, socket.socket(fileno=descriptor), self.begun).run()
+        return []
 
     def reap(self) -> None:
         for pid in list(self.children):
@@ -197,26 +199,3 @@ class _Server:
 
     def tell(self, **event: Any) -> None:
         self.supervisor.sendall(to_json(event) + b"\n")
-
-
-def _exit_after(function: Callable[[], None]) -> NoReturn:
-    """A forked process must not return into the code of its parent, and must not wait for the application's threads."""
-    status = 1
-    try:
-        try:
-            function()
-            status = 0
-        except BaseException as error:
-            if isinstance(error, SystemExit) and isinstance(error.code, int) and error.code:
-                status = error.code
-            else:
-                sys.excepthook(type(error), error, error.__traceback__)  # It prints the error, and Sentry listens there.
-        atexit._run_exitfuncs()  # Sentry and OpenTelemetry send their last events here.
-        _flush()
-    finally:
-        os._exit(status)
-
-
-def _flush() -> None:
-    sys.stdout.flush()
-    sys.stderr.flush()

@@ -26,7 +26,7 @@ def address(text: str) -> tuple[str, int]:
 
 
 def serve(address: tuple[str, int], problem: Problem) -> None:
-    """`GET /health` gets 200, or 503 with the problem."""
+    """`GET /livez` gets 200. `GET /readyz` gets 200, or 503 with the problem."""
     host, port = address
     try:
         listener = socket.create_server(
@@ -74,10 +74,12 @@ class _Server:
             request = self.requests[client] = self.requests[client] + (data := client.recv(REQUEST_BYTES_MAX))
             if not re.search(rb"\n\r?\n", request):
                 return bool(data) and len(request) < REQUEST_BYTES_MAX
-            if not re.match(rb"GET /health[ ?]", request):
-                status, text = HTTPStatus.NOT_FOUND, "ask for GET /health"
-            else:
+            if re.match(rb"GET /livez[ ?]", request):
+                status, text = HTTPStatus.OK, "alive"
+            elif re.match(rb"GET /readyz[ ?]", request):
                 status, text = (HTTPStatus.SERVICE_UNAVAILABLE, found) if (found := self.problem()) else (HTTPStatus.OK, "ready")
+            else:
+                status, text = HTTPStatus.NOT_FOUND, "ask for GET /livez or GET /readyz"
             client.send(f"HTTP/1.0 {status.value} {status.phrase}\r\nContent-Type: text/plain\r\n\r\n{text}\n".encode())
         return False
 

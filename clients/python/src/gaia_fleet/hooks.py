@@ -1,7 +1,15 @@
 """Code of an application or a framework that runs around each process, job, step and send."""
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    AsyncExitStack,
+    ExitStack,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+)
 from functools import partial
 from types import TracebackType
 
@@ -24,6 +32,10 @@ class Hooks:
         """Around the life of a process that runs handlers."""
         return _NOTHING
 
+    def process_async(self) -> AbstractAsyncContextManager[object]:
+        """Inside `process`, in the event loop of the async handlers. Open their pools of connections here."""
+        return _NOTHING
+
     def job(self, job: JobFacts) -> Scope:
         """Around each attempt, in the thread or task of its handler."""
         return _NOTHING
@@ -40,6 +52,14 @@ class Hooks:
 def around(hooks: Sequence[Hooks], scope_of: Callable[[Hooks], Scope]) -> Scope:
     """Enters the hooks, the first one outermost: `with around(fleet.hooks, lambda hook: hook.process())`."""
     return _nested((hook, scope_of(hook)) for hook in hooks) if hooks else _NOTHING
+
+
+@asynccontextmanager
+async def around_loop(hooks: Sequence[Hooks]) -> AsyncIterator[None]:
+    async with AsyncExitStack() as stack:
+        for hook in hooks:
+            await stack.enter_async_context(hook.process_async())
+        yield
 
 
 def around_send(hooks: Sequence[Hooks], jobs: Sequence[NewJob]) -> Scope:

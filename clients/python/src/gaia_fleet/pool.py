@@ -1,13 +1,13 @@
-"""The supervisor's view of its children: which one gets a job, when one is replaced or killed, and what its jobs come to.
+"""The supervisor's children: how many jobs to claim for them, which one gets a job, and when one is replaced or killed.
 
-    starting ──▶ accepting ──▶ retiring: no more jobs ──▶ exits when its jobs have ended
-                                                     └──▶ killed when only hung handlers are left
+    importing ──▶ entering its hooks ──▶ accepting ──▶ retiring: no more jobs ──▶ exits when its jobs have ended
+                                                                             └──▶ killed when only hung handlers are left
 
+A child has either one job that runs alone, or several that share it. A new child starts only when an old one is dead.
 A job has an outcome only when its handler has ended or its process is dead. So two attempts of a job never overlap.
 
-A hung handler in a shared process is *abandoned*: it waits for its neighbours, and the worker takes another job in its place.
-The shared processes together never have more jobs than the worker has slots. Further jobs run alone, and such a job is killed
-as soon as it hangs. That bounds the abandoned handlers.
+A claimed job can have to wait for a child: if we have claimed short jobs ahead, or if it must run alone and all children have
+jobs. We then claim nothing more, so that no kind of job starves, and give it back soon.
 """
 
 import json
@@ -17,231 +17,263 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass, field
-from datetime import timedelta
+from dataclasses import dataclass
 from functools import cache
 from typing import Any
 
-from . import system
-from .attempt import GRACEFUL, LOG_LINES_MAX, PROTECTED, STEP_GRACE_SECONDS, Outcome, Reason, failed
+from . import interrupts, system
+from .attempt import GRACEFUL, LOG_LINES_MAX, PROTECTED, REASONS, STEP_GRACE_SECONDS, Outcome, Reason
 from .connection import log
-from .forkserver import JOBS_MAX, ForkServer
+from .forkserver import ForkServer
+from .slots import NOT_BEGUN, SILENT_SECONDS, Process, Rules, Slot
+from .system import JOBS_MAX
 
-START_SECONDS = 60  # How long the hooks of a child can take to enter.
-EXIT_SECONDS = 10  # How long they can take to leave.
+NOTICE_SECONDS = 30  # How often the log says that a child is still starting.
+EXIT_SECONDS = 10  # How long the hooks of a child can take to leave.
 RESTART_SECONDS_MAX = 30  # After a child has failed to start, the pause doubles from a second up to this.
-SILENT_SECONDS = 1  # After this time without a message, a handler is taken to hold Python's global lock.
-ABANDONED_MAX = JOBS_MAX - 10  # Above this, they do not wait for their neighbours, because the fleet would give us no more jobs.
-SUSPECT_NOTE = "marked for a process of its own, because a process that ran it crashed or was killed"
-"""For people, it begins the progress note of a job that may have caused a crash or a hang. Workers read `suspect`."""
-_RELEASE = Outcome("release", {})
+AHEAD_SECONDS = 0.05  # How much work we claim ahead for each idle child.
+WAIT_SECONDS = 0.25  # How long a claimed job can wait for a child.
+RESERVE_SECONDS = 10  # After we have given back a job that runs alone, how long we claim nothing unless a child is idle.
 Scan = Callable[[], list[system.ProcessInfo]]  # It reads /proc when it is first called.
 
 
 @dataclass(frozen=True)
 class Limits:
-    slots: int
     processes: int
-    jobs_per_process: float
-    memory_bytes: int | None
-    grace_seconds: float
-
-
-@dataclass(frozen=True)
-class Rules:
-    """What the supervisor knows about a type."""
-
-    description: dict[str, Any]
-    is_async: bool
-    timeout_seconds: float
-
-
-class Slot:
-    """A job of this worker, from its claim until its outcome is written."""
-
-    def __init__(self, claim: dict[str, Any], rules: Rules, now: float) -> None:
-        self.claim, self.rules, self.id = claim, rules, claim["id"]
-        self.identity = {"id": claim["id"], "token": claim["token"]}
-        self.is_running = True
-        progress = claim.get("progress") or {}
-        self.runs_alone = progress.get("suspect") is True
-        self.old_note = (progress.get("note") or "").removeprefix(f"{SUSPECT_NOTE}.").strip()
-        self.is_suspect = False  # The fleet must learn that before its outcome is written.
-        self.process: Process | None = None
-        self.number = 0  # What it is called in messages to its process.
-        self.started_at = self.reported_at = now
-        self.deadline_at = math.inf if claim.get("deadline_ms") is None else now + claim["deadline_ms"] / 1000
-        self.timeout_at = self.stopped_at = math.inf
-        self.reason: Reason | None = None  # Why it must stop.
-        self.grace_ends_at = 0.0  # Until then, a step with an undo can delay that.
-        self.held: Outcome | None = None  # The outcome of a handler that has stopped, while programs still run.
-        self.pending: Outcome | None = None  # That of a handler whose threads or tasks still run. It counts after a kill.
-        self.is_hung = False
-        self.progress: dict[str, Any] = {}
-        self.sent_progress = self.progress
-        self.lines: list[dict[str, Any]] = []  # The last lines of its log, which the fleet does not have yet.
-        self.lines_logged = 0
-
-    def unsent_lines(self) -> dict[str, Any]:
-        """The members `log` and `log_offset`. With the offset, a line that is sent twice is stored once."""
-        return {"log": self.lines, "log_offset": self.lines_logged - len(self.lines)} if self.lines else {}
-
-    def forget_lines(self, stored: int) -> None:
-        self.lines = self.lines[max(len(self.lines) - (self.lines_logged - stored), 0) :]
-
-
-@dataclass(eq=False)
-class Process:
-    channel: system.Channel  # It gets at most two orders for each job.
-    kill_at: float
-    slots: dict[int, Slot] = field(default_factory=dict)
-    pid: int = 0  # Until the fork server has answered.
-    jobs: int = 0  # How many it has been given.
-    heard_at: float = 0  # When its last message came. The first one says that it is ready.
-    blocker: int | None = None  # The number of the slot that blocks its event loop.
-    is_retiring: bool = False
-    is_exclusive: bool = False  # It runs one job in its life.
-    is_killed: bool = False
-    was_silent: bool = False
-
-    @property
-    def is_accepting(self) -> bool:
-        return bool(self.heard_at) and not self.is_retiring
-
-    def is_blocked_for(self, slot: Slot) -> bool:
-        return slot.rules.is_async and self.blocker not in (None, slot.number)
-
-    def blocker_of(self, slot: Slot) -> Slot | None:
-        return self.slots.get(self.blocker) if self.blocker is not None and self.is_blocked_for(slot) else None
+    shared_jobs: int  # For each process.
+    has_threads: bool = False
+    prefetch: int = JOBS_MAX
+    jobs_per_process: float = math.inf
+    memory_bytes: int | None = None
+    grace_seconds: float = 5
+    start_seconds: float = math.inf
 
 
 class Pool:
     """Call its methods with `changed` held."""
 
-    def __init__(self, server: ForkServer, limits: Limits) -> None:
-        self.server, self.limits = server, limits
+    def __init__(self, server: ForkServer, limits: Limits, patterns: list[str]) -> None:
+        self.server, self.memory, self.limits, self.patterns = server, server.memory, limits, patterns
         self.lock = threading.RLock()
         self.changed = threading.Condition(self.lock)
         self.on_outcome: Callable[[Slot, Outcome], None] = lambda slot, outcome: None
         self.epoch: tuple[object, ...] = ()  # What a child needs for the requests of its handlers.
+        self.application: dict[str, Any] = {}  # What the first child has imported.
+        self.types: dict[str, Rules] = {}
+        self.changed_types: list[str] = []  # A later child has imported other declarations of these.
+        self.failed_import: int | None = None  # The exit status of the first child, if it has not come that far.
         self.processes: list[Process] = []
         self.selector = selectors.DefaultSelector()
         self.waiting: list[Slot] = []  # For a process.
-        self.abandoned: set[Slot] = set()
         self.numbers = list(range(JOBS_MAX))
         self.errors: deque[str] = deque(maxlen=100)  # A child logs these, because only it has the application's logging.
-        self.can_start = self.is_draining = self.is_closed = self.is_broken = False
-        self.restart_at, self.restart_seconds = 0.0, 1
+        self.is_draining = self.is_closed = self.is_broken = False
+        self.has_shared_types = self.has_lone_types = self.can_prefetch = False
+        self.shared_streak = 0  # How many jobs that can share a child have come since the last one that runs alone.
+        self.mean_seconds = 2 * AHEAD_SECONDS  # Of the last jobs in a main thread. At first, it allows no claim ahead.
+        self.reserved_until = self.restart_at = 0.0
+        self.restart_seconds = 1
         self.swept_at = time.monotonic()
         system.start_thread(self.read_events)
         system.start_thread(self.serve_channels)
+
+    # How many jobs to claim
 
     @property
     def running(self) -> int:
         return len(self.waiting) + JOBS_MAX - len(self.numbers)
 
     @property
-    def capacity(self) -> int:
-        """How many jobs the worker can own now."""
-        return min(self.limits.slots + len(self.abandoned), JOBS_MAX)
+    def slots(self) -> int:
+        """How many jobs can run at once."""
+        return self.limits.processes * (self.limits.shared_jobs if self.has_shared_types else 1)
+
+    @property
+    def is_ready(self) -> bool:
+        return any(process.heard_at and not process.is_killed for process in self.processes)
+
+    def accepting(self) -> list[Process]:
+        limit = self.limits.jobs_per_process
+        return [process for process in self.processes if process.heard_at and not process.is_retiring and process.jobs < limit]
+
+    def room(self, has_backlog: bool) -> int:
+        """A claim cannot choose the kind of its jobs. So we ask for more than the idle children only if the last jobs say so."""
+        if self.waiting or any(process.queued for process in self.processes):
+            return 0
+        accepting, limits = self.accepting(), self.limits
+        quotas = [limits.jobs_per_process - process.jobs for process in accepting if not process.slots]
+        alone = len(quotas)
+        if has_backlog and self.can_prefetch:
+            ahead = sum(min(AHEAD_SECONDS / self.mean_seconds, quota - 1) for quota in quotas)
+            alone += min(int(ahead), limits.prefetch)
+        if not self.has_shared_types or (not quotas and time.monotonic() < self.reserved_until):
+            return alone
+        shared = sum(
+            min(limits.shared_jobs - len(process.slots), limits.jobs_per_process - process.jobs)
+            for process in accepting
+            if process.is_shared or not process.slots
+        )
+        return max(alone, int(min(shared, max(self.shared_streak, 1))))
 
     # Giving out jobs
 
     def start(self, slots: list[Slot]) -> None:
-        shared = sum(len(process.slots) for process in self.processes if not process.is_exclusive)
-        shared += sum(not slot.runs_alone for slot in self.waiting)
-        for slot in slots[0 if self.limits.jobs_per_process == 1 else self.limits.slots - shared :]:
-            slot.runs_alone = True
+        for slot in slots:
+            slot.in_main_thread = not (slot.rules.is_async or self.limits.has_threads)
+            slot.runs_alone |= slot.in_main_thread or self.limits.jobs_per_process == 1
+            self.shared_streak = 0 if slot.runs_alone else self.shared_streak + 1
         self.waiting += slots
         self.dispatch()
 
     def dispatch(self) -> None:
         """Gives the waiting jobs to children, in one message for each, and starts children as needed."""
         self.check_memory()
-        now, batches = time.monotonic(), dict[Process, dict[int, object]]()
-        ready = [process for process in self.processes if process.is_accepting]
-        while ready and self.errors:
-            ready[0].channel.send("log", self.errors.popleft())
-        waiting, self.waiting = sorted(self.waiting, key=lambda slot: not slot.runs_alone), []
+        now, accepting, batches = time.monotonic(), self.accepting(), dict[Process, dict[int, object]]()
+        while accepting and self.errors:
+            accepting[0].channel.send("log", self.errors.popleft())
+        if any(not process.slots for process in accepting):
+            self.reserved_until = 0
+            if not self.waiting and (longest := max(self.processes, key=lambda process: process.queued)).queued:
+                self.recall(longest, (longest.queued + 1) // 2)
+        waiting, self.waiting = self.waiting, []
         for slot in waiting:
-            if not (process := _choose(slot, ready, now)):
+            if process := self.choose(slot, accepting, batches, now):
+                self.assign(slot, process, now)
+                batches.setdefault(process, {})[slot.number] = slot.claim
+            elif slot.rules.description["repeatable"] and now - slot.claimed_at < WAIT_SECONDS:
                 self.waiting.append(slot)
-                continue
-            if not process.jobs:
-                self.restart_seconds = 1
-            slot.process, slot.number = process, self.numbers.pop()
-            slot.started_at, slot.timeout_at = now, now + slot.rules.timeout_seconds
-            self.server.begun[slot.number] = False
-            batches.setdefault(process, {})[slot.number] = slot.claim
-            process.slots[slot.number] = slot
-            process.jobs += 1
-            process.is_exclusive = slot.runs_alone
-            if process.is_exclusive or process.jobs >= self.limits.jobs_per_process:
-                self.retire(process)
-                ready.remove(process)
+            else:
+                self.reserved_until = now + RESERVE_SECONDS if slot.runs_alone else self.reserved_until
+                self.finish(slot, NOT_BEGUN)
         for process, claims in batches.items():
-            process.channel.send("start", *self.epoch, claims)
-        self.resize(now)
+            process.tickets.add(process.queued)
+            process.channel.send("run" if process.first and process.first.in_main_thread else "start", self.epoch, claims)
+        self.add_processes(now)
 
-    def resize(self, now: float) -> None:
-        wanted = 0 if self.is_closed else self.limits.processes + sum(slot.runs_alone for slot in self.waiting)
-        staying = [process for process in self.processes if not process.is_retiring]
-        for process in staying[wanted:]:
-            self.retire(process)
-        if not staying and now < self.restart_at:
-            self.can_start = False
-            self.give_back_waiting()
-        # Each retiring child has a job that is not abandoned, or is about to end.
-        room = self.limits.slots + 2 * self.limits.processes - len(self.processes)
-        for _ in range(min(wanted - len(staying), room) if now >= self.restart_at else 0):
+    def choose(self, slot: Slot, accepting: list[Process], batches: dict[Process, Any], now: float) -> Process | None:
+        limits = self.limits
+
+        def fits(process: Process) -> bool:
+            if not (first := process.first):
+                return True
+            if not slot.runs_alone:
+                return not first.runs_alone and len(process.slots) < limits.shared_jobs
+            can_queue = slot.in_main_thread and slot.rules.description["repeatable"] and now - slot.claimed_at < WAIT_SECONDS
+            return can_queue and first.in_main_thread and process in batches
+
+        def load(process: Process) -> tuple[bool, bool, int]:
+            is_slow = (slot.rules.is_async and process.blocker is not None) or now - process.heard_at > SILENT_SECONDS
+            keeps_idle = self.has_lone_types and not slot.runs_alone and not process.slots  # For the next plain job.
+            return is_slow and bool(process.slots), keeps_idle, len(process.slots)
+
+        fitting = [process for process in accepting if process.jobs < limits.jobs_per_process and fits(process)]
+        return fitting[0] if len(fitting) == 1 else min(fitting, key=load, default=None)
+
+    def assign(self, slot: Slot, process: Process, now: float) -> None:
+        if not process.jobs:
+            self.restart_seconds = 1
+        if not (slot.runs_alone and process.slots):
+            slot.start_clock(now)
+        slot.process, slot.number = process, self.numbers.pop()
+        self.memory.begun[slot.number] = self.memory.stops[slot.number] = 0
+        process.slots[slot.number] = slot
+        process.jobs += 1
+
+    def recall(self, process: Process, count: int = JOBS_MAX) -> None:
+        """Takes back the last jobs that wait for the main thread of a child."""
+        for _ in range(system.Tickets.take(process.tickets.reader, count) if process.queued else 0):
+            number, slot = process.slots.popitem()
+            self.numbers.append(number)
+            self.waiting.insert(0, slot)
+            slot.process = None
+            process.jobs -= 1
+
+    def finish(self, slot: Slot, outcome: Outcome) -> None:
+        slot.is_running = False
+        if process := slot.process:
+            del process.slots[slot.number]
+            self.numbers.append(slot.number)
+            process.is_measured = False
+            if slot.in_main_thread:
+                now = time.monotonic()
+                self.mean_seconds += (min(max(now - slot.started_at, 1e-6), 1) - self.mean_seconds) / 10
+                if following := process.first:
+                    following.start_clock(now)
+            if not process.slots and (process.is_retiring or process.jobs >= self.limits.jobs_per_process):
+                self.retire(process)
+        self.on_outcome(slot, outcome)
+
+    # Starting and replacing children
+
+    def add_processes(self, now: float) -> None:
+        """The first child imports alone, so that a broken application prints its error once."""
+        wanted = self.limits.processes if self.application else 1
+        if self.is_closed or self.is_draining or self.failed_import is not None or now < self.restart_at:
+            return
+        for _ in range(wanted - len(self.processes)):
             try:
-                channel = system.Channel(self.server.fork(), self.selector)
+                tickets = system.Tickets()
+                channel = system.Channel(self.server.fork(tickets), self.selector)
             except OSError as error:
                 log.error("cannot start a process, and will try again: %s", error)
                 return self.postpone_starts()
-            self.processes.append(Process(channel, kill_at=now + START_SECONDS))
-            if self.is_draining:
-                channel.send("drain")
+            self.processes.append(Process(channel, tickets, kill_at=now + self.limits.start_seconds))
+            channel.send(self.patterns, not self.application)
 
     def postpone_starts(self) -> None:
         """A child has failed to start."""
         if (now := time.monotonic()) >= self.restart_at:  # Children that fail together count once.
             log.warning("the next process starts in %d s", self.restart_seconds)
             self.restart_at, self.restart_seconds = now + self.restart_seconds, min(2 * self.restart_seconds, RESTART_SECONDS_MAX)
-        self.can_start = any(process.is_accepting for process in self.processes)
-        self.give_back_waiting()
 
-    def give_back_waiting(self) -> None:
-        """Lets other workers run the jobs that wait for a child."""
-        for slot in list(self.waiting):
-            self.stop(slot, "handed-back")
+    def note_import(self, process: Process, application: dict[str, Any]) -> None:
+        process.has_imported, types = True, {name: Rules(**rules) for name, rules in application["types"].items()}
+        if not self.application:
+            self.application, self.types = application, types
+            shares = [rules.is_async or self.limits.has_threads for rules in types.values()]
+            self.has_shared_types, self.has_lone_types = any(shares), not all(shares)
+            self.shared_streak = 0 if self.has_lone_types else JOBS_MAX
+            self.can_prefetch = self.has_lone_types and all(rules.description["repeatable"] for rules in types.values())
+            self.changed.notify_all()
+        old, new = ({name: rules.fingerprint for name, rules in one.items()} for one in (self.types, types))
+        if old != new:
+            self.changed_types = sorted(name for name in old | new if old.get(name) != new.get(name))
+            log.warning("draining, because process %d has imported a change of %s", process.pid, ", ".join(self.changed_types))
+            self.retire(process)
+            self.drain()
 
     def check_memory(self) -> None:
-        if (limit := self.limits.memory_bytes) is None:
-            return
-        for process in self.processes:
-            if process.jobs and not process.is_retiring and (size := system.resident_bytes(process.pid)) > limit:
-                log.info("replacing process %d, which has %d MiB", process.pid, size >> 20)
-                self.retire(process)
+        for process in self.processes if (limit := self.limits.memory_bytes) else ():
+            if limit and not process.is_measured and not process.is_retiring:
+                process.is_measured = True
+                if (growth := system.private_bytes(process.pid) - process.bytes_at_start) > limit:
+                    log.info("replacing process %d, which has grown by %d MiB", process.pid, growth >> 20)
+                    self.retire(process)
 
     def retire(self, process: Process) -> None:
         process.is_retiring = True
+        self.recall(process)
         if not process.slots:
             process.channel.send("exit")
-            if process.heard_at:  # Otherwise it is entering its hooks, and a kill would count as a failed start.
-                process.kill_at = min(process.kill_at, time.monotonic() + EXIT_SECONDS)
+            process.kill_at = min(process.kill_at, time.monotonic() + EXIT_SECONDS)
 
     def drain(self) -> None:
         if not self.is_draining:
             self.is_draining = True
-            self.give_back_waiting()
             for process in self.processes:
+                self.recall(process)
                 process.channel.send("drain")
+            for slot in list(self.waiting):
+                self.stop(slot, "handed-back")
 
     def close(self) -> bool:
         """Returns whether all children have ended."""
         self.is_closed = True
         self.dispatch()
+        for process in self.processes:
+            self.retire(process)
+            if not process.has_imported:
+                self.kill(process, None)
         if not self.changed.wait_for(lambda: not self.processes, EXIT_SECONDS):
             self.kill_all("it has not exited in time")
         while self.errors:  # No child is left to log them.
@@ -257,65 +289,80 @@ class Pool:
             slot.reason, slot.stopped_at = slot.reason or reason, min(slot.stopped_at, now)
             slot.grace_ends_at = now + STEP_GRACE_SECONDS if reason in GRACEFUL else 0
             if slot.process:
-                slot.process.channel.send("stop", slot.number, reason)
+                self.recall(slot.process)
+            if slot.process:
+                self.memory.stops[slot.number] = REASONS.index(reason) + 1
+                slot.process.channel.send("stop", slot.number)
+                self.interrupt(slot.process, slot)
             else:
                 self.waiting.remove(slot)
-                self.finish(slot, _RELEASE)
+                self.finish(slot, NOT_BEGUN)
+
+    def interrupt(self, process: Process, slot: Slot) -> None:
+        if slot.in_main_thread and slot.reason:
+            system.send_signal(process.pid, interrupts.SIGNAL)
 
     def sweep(self) -> None:
         """Checks all time limits."""
-        now, scan = time.monotonic(), cache(system.processes)
+        now = time.monotonic()
         for process in self.processes:
+            if any(now - slot.claimed_at >= WAIT_SECONDS for slot in process.slots.values()):
+                self.recall(process)
             for slot in list(process.slots.values()):
-                self.check_job(process, slot, now, scan)
-            if not process.is_killed and (hung := [slot for slot in process.slots.values() if slot.is_hung]):
-                self.abandon(process, hung, now)
-            if now >= process.kill_at and process.slots and process.pid:
-                log.error("killing process %d, because a handler has closed its socket, for example with os.exec", process.pid)
-                process.kill_at = math.inf
-                system.kill_with_programs(process.pid)  # Without `is_killed`, this counts as a crash.
-            elif now >= process.kill_at:
-                self.kill(process, "it has not exited in time" if process.heard_at else "it has not started in time")
+                self.check_job(process, slot, now)
+            if not process.is_killed and any(slot.is_hung for slot in process.slots.values()):
+                self.kill_after_neighbours(process, now)
+            self.check_process(process, now)
         self.swept_at = now
         self.dispatch()
 
-    def check_job(self, process: Process, slot: Slot, now: float, scan: Scan) -> None:
+    def check_job(self, process: Process, slot: Slot, now: float) -> None:
         if process.blocker_of(slot):
             slot.timeout_at += now - self.swept_at  # The fault of another job does not use its time.
+        self.interrupt(process, slot)  # The last signal may have come at a moment that allows no exception.
         if now >= slot.deadline_at:
             self.stop(slot, "deadline")
         if now >= slot.timeout_at:
             self.stop(slot, "timeout")
-        if slot.grace_ends_at and self.server.begun[slot.number] == PROTECTED:
+        if slot.grace_ends_at and self.memory.begun[slot.number] == PROTECTED:
             slot.stopped_at = min(now, slot.grace_ends_at)  # Its time to stop begins after the grace.
-        if slot.held and not _has_programs(process, slot, scan):
-            self.finish(slot, slot.held)
-        elif slot.held or now - slot.stopped_at > self.limits.grace_seconds:
+        if slot.process and not slot.is_hung and now - slot.stopped_at > self.limits.grace_seconds:
             slot.is_hung = True
-
-    def abandon(self, process: Process, hung: list[Slot], now: float) -> None:
-        """Lets the hung handlers wait for the other jobs of their process, and then kills it."""
-        self.retire(process)
-        others = ", ".join(slot.id for slot in process.slots.values() if self.can_finish(process, slot, now))
-        for slot in (slot for slot in hung if slot not in self.abandoned):
+            others = self.neighbours(process, now)
             plan = f"; it waits for {others}, and then process {process.pid} is killed" if others else ""
-            log.warning("%s%s", _describe_hang(process, slot), plan)
-        if not others:
+            log.warning("%s%s", process.describe_hang(slot), plan)
+
+    def check_process(self, process: Process, now: float) -> None:
+        if now >= process.kill_at and process.slots and process.pid:
+            log.error("killing process %d, because a handler has closed its socket, for example with os.exec", process.pid)
+            process.kill_at = math.inf
+            system.kill_with_programs(process.pid)  # Without `is_killed`, this counts as a crash.
+        elif now >= process.kill_at:
+            self.kill(process, "it has not exited in time" if process.is_retiring else "it has passed --start-timeout")
+        elif not process.heard_at and (notices := int((now - process.created_at) / NOTICE_SECONDS)) > process.notices:
+            process.notices, place = notices, "its start hooks" if process.has_imported else "the import"
+            log.info("a process is still in %s, after %d s", place, now - process.created_at)
+
+    def kill_after_neighbours(self, process: Process, now: float) -> None:
+        self.retire(process)
+        if not self.neighbours(process, now):
             self.kill(process, "a handler does not stop")
-        elif len(self.abandoned.union(hung)) > ABANDONED_MAX:
-            self.kill(process, f"more than {ABANDONED_MAX} handlers do not stop")
-        else:
-            self.abandoned.update(hung)
-            self.changed.notify_all()
 
-    def can_finish(self, process: Process, slot: Slot, now: float) -> bool:
-        if slot.is_hung or ((blocker := process.blocker_of(slot)) and blocker.is_hung):
-            return False
-        return bool(self.server.begun[slot.number]) or now - process.heard_at <= SILENT_SECONDS
+    def neighbours(self, process: Process, now: float) -> str:
+        """Names the jobs that can still finish beside a hung handler."""
 
-    def kill(self, process: Process, why: str) -> None:
+        def can_finish(slot: Slot) -> bool:
+            if slot.is_hung or ((blocker := process.blocker_of(slot)) and blocker.is_hung):
+                return False
+            return bool(self.memory.begun[slot.number]) or now - process.heard_at <= SILENT_SECONDS
+
+        return ", ".join(slot.id for slot in process.slots.values() if can_finish(slot))
+
+    def kill(self, process: Process, why: str | None) -> None:
         if process.pid and not process.is_killed:
-            log.warning("killing process %d with %s, because %s", process.pid, _jobs_of(process), why)
+            self.recall(process)
+            if why:
+                log.warning("killing process %d with %s, because %s", process.pid, process.job_names, why)
             process.is_killed = process.is_retiring = True
             process.was_silent = time.monotonic() - process.heard_at > SILENT_SECONDS
             system.kill_with_programs(process.pid)
@@ -323,6 +370,17 @@ class Pool:
     def kill_all(self, why: str) -> None:
         for process in self.processes:
             self.kill(process, why)
+
+    def kill_programs(self, process: Process, slot: Slot, own: list[int], scan: Scan) -> None:
+        """A stopped handler can leave programs. Beside other jobs, we are sure only of those that `subprocess` has seen."""
+        left = system.programs(process.pid, scan(), time.monotonic() - slot.started_at)
+        if len(process.slots) > 1:
+            left = list(system.descendants(set(own).intersection(left), scan()))
+        elif left:
+            self.retire(process)  # Later jobs could rely on one of them, such as a browser that a library keeps.
+        if left:
+            log.warning("killing %d programs that the stopped handler of %s has left", len(left), slot.id)
+            system.kill_and_wait(left)
 
     # What the children and the fork server report
 
@@ -332,20 +390,31 @@ class Pool:
             with self.changed:
                 for process in [process for process in self.processes if process.channel in ready]:
                     process.channel.flush()
-                    self.read(process)
+                    if self.read(process) and (not process.slots or self.waiting or self.limits.memory_bytes):
+                        self.dispatch()
+                        self.changed.notify_all()
+                is_busy = any(process.queued > 4 for process in self.processes)
+            if is_busy:
+                time.sleep(0.001)  # To wake up for each outcome would cost more than a short job.
 
-    def read(self, process: Process) -> None:
-        for line in process.channel.receive():
-            self.receive(process, **json.loads(line))
+    def read(self, process: Process) -> bool:
+        """Returns whether the process has become ready, or has ended a job."""
+        before = bool(process.heard_at), len(process.slots)
+        for message in map(json.loads, process.channel.receive()):
+            (self.note_import if "application" in message else self.receive)(process, **message)
         if not process.channel.is_open:
+            self.recall(process)
             process.is_retiring, process.kill_at = True, min(process.kill_at, time.monotonic() + EXIT_SECONDS)
+        return before != (bool(process.heard_at), len(process.slots))
 
     def receive(self, process: Process, updates: list[Any], blocker: int | None, must_retire: bool) -> None:
-        is_new, process.heard_at, process.blocker = not process.heard_at, time.monotonic(), blocker
-        scan = cache(system.processes)
+        if not process.heard_at and not process.is_retiring:
+            process.kill_at = math.inf
+            process.bytes_at_start = system.private_bytes(process.pid) if self.limits.memory_bytes else 0
+        process.heard_at, process.blocker, scan = time.monotonic(), blocker, None
         if must_retire and process.jobs and not process.is_retiring:
             self.retire(process)
-        for number, verb, members, lines, is_stopped, is_logged in updates:
+        for number, verb, members, lines, programs, is_logged in updates:
             slot = process.slots[number]
             if lines:
                 slot.lines = (slot.lines + lines["log"])[-LOG_LINES_MAX:]
@@ -354,24 +423,11 @@ class Pool:
                 slot.progress = members
             elif verb == "pending":
                 slot.pending = Outcome(**members)
-            elif is_stopped and _has_programs(process, slot, scan):
-                slot.held = Outcome(verb, members, is_logged)
             else:
+                if programs is not None:  # It was stopped, and its process takes no further ticket.
+                    self.recall(process)
+                    self.kill_programs(process, slot, programs, scan := scan or cache(system.processes))
                 self.finish(slot, Outcome(verb, members, is_logged))
-        if is_new and not process.is_retiring:
-            process.kill_at, self.can_start = math.inf, True
-            self.dispatch()
-            self.changed.notify_all()
-
-    def finish(self, slot: Slot, outcome: Outcome) -> None:
-        slot.is_running = False
-        if process := slot.process:
-            del process.slots[slot.number]
-            self.numbers.append(slot.number)
-            self.abandoned.discard(slot)
-            if process.is_retiring:
-                self.retire(process)
-        self.on_outcome(slot, outcome)
 
     def read_events(self) -> None:
         for event in self.server.events():
@@ -380,6 +436,8 @@ class Pool:
                 process = next(one for one in self.processes if one.pid == pid)
                 if event["event"] == "started":
                     process.pid = event["pid"]
+                    if self.is_closed:
+                        self.kill(process, None)
                 elif event["event"] == "failed":
                     log.error("cannot start a process, and will try again: %s", event["error"])
                     self.bury(process, 0)
@@ -391,73 +449,31 @@ class Pool:
             self.kill_all("the fork server has died")
             for process in list(self.processes):
                 self.bury(process, -9)
+            self.changed.notify_all()
 
     def bury(self, process: Process, status: int) -> None:
         """The process is dead. Its last messages count, and its other jobs get their outcomes here."""
         self.processes.remove(process)
         process.is_retiring = True
+        self.recall(process)
         self.read(process)
         process.channel.close()
         end = "was killed" if process.is_killed else system.describe_exit(status)
-        if not process.is_killed and (status or process.slots):
-            log.error("process %d with %s %s", process.pid, _jobs_of(process), end)
-        begun = [slot for slot in process.slots.values() if self.server.begun[slot.number]]
+        if not process.is_killed and (status or process.slots) and self.application:
+            log.error("process %d with %s %s", process.pid, process.job_names, end)
+        begun = [slot for slot in process.slots.values() if self.memory.begun[slot.number]]
         for slot in list(process.slots.values()):
-            if slot.held or slot not in begun:
-                self.finish(slot, slot.held or _RELEASE)
+            if slot not in begun:
+                self.finish(slot, NOT_BEGUN)
                 continue
-            outcome = slot.pending or _outcome_after_death(slot, process, end, is_alone=len(begun) == 1)
-            slot.is_suspect = outcome.verb == "fail"
-            if slot.is_suspect and outcome.members["kind"] != "throttled" and not process.is_killed:
+            outcome = slot.pending or process.outcome_after_death(slot, end, is_alone=len(begun) == 1)
+            slot.is_suspect = outcome.verb == "fail" and not slot.in_main_thread
+            if outcome.verb == "fail" and outcome.members["kind"] != "throttled" and not process.is_killed:
                 self.errors.append(f"attempt {slot.claim['attempt']} of {slot.id} failed: {outcome.members['message']}")
             self.finish(slot, outcome)
-        if not self.is_closed and (not process.heard_at or (status and not process.jobs)):
+        if process.pid and not self.application:
+            self.failed_import = status
+        elif not self.is_closed and not self.is_draining and (not process.heard_at or (status and not process.jobs)):
             self.postpone_starts()
         self.dispatch()
         self.changed.notify_all()
-
-
-def _choose(slot: Slot, ready: list[Process], now: float) -> Process | None:
-    if slot.runs_alone:
-        return next((process for process in ready if not process.jobs), None)
-    if len(ready) == 1:
-        return ready[0]
-
-    def load(process: Process) -> tuple[bool, int]:
-        is_blocked = slot.rules.is_async and process.blocker is not None
-        return is_blocked or now - process.heard_at > SILENT_SECONDS, len(process.slots)
-
-    return min(ready, key=load, default=None)
-
-
-def _has_programs(process: Process, slot: Slot, scan: Scan) -> bool:
-    """Whether programs run that were started after the job."""
-    return bool(system.programs(process.pid, scan(), time.monotonic() - slot.started_at))
-
-
-def _describe_hang(process: Process, slot: Slot) -> str:
-    if slot.held:
-        return f"programs still run after the handler of {slot.id} has stopped"
-    if blocker := process.blocker_of(slot):
-        return f"the handler of {blocker.id} blocks the event loop, so {slot.id} cannot stop"
-    return f"the handler of {slot.id} does not stop ({slot.reason})"
-
-
-def _outcome_after_death(slot: Slot, process: Process, end: str, is_alone: bool) -> Outcome:
-    """For a job that had begun. The server adds the rules for cancelled jobs and for at-most-once steps."""
-    code, message = "crash", f"its process {end}"
-    if process.is_killed and slot.reason == "timeout":
-        code, message = "timeout", f"the attempt took longer than {timedelta(seconds=slot.rules.timeout_seconds)}, and {message}"
-    if not slot.rules.description["repeatable"]:
-        return failed("unsafe", code, f"{message}, and the job must not be repeated")
-    if slot.reason == "deadline":
-        return failed("permanent", "deadline", "the job did not finish before its deadline")
-    if process.is_killed and slot.reason != "timeout":
-        return _RELEASE
-    # If the fault can be that of another job, this one uses no attempt. Next time it runs alone, and then we know.
-    has_hung_itself = process.is_killed and not process.is_blocked_for(slot) and (is_alone or not process.was_silent)
-    return failed("transient" if process.is_exclusive or has_hung_itself else "throttled", code, message)
-
-
-def _jobs_of(process: Process) -> str:
-    return ", ".join(slot.id for slot in process.slots.values()) or "no job"

@@ -14,6 +14,7 @@ from .branches import Rank
 from .connection import in_thread, log
 from .errors import Cancelled, Failure, Suspended
 from .hooks import Hooks, around
+from .interrupts import interruptible
 from .job import Job, PlainJob
 from .runtimes import finish
 
@@ -60,7 +61,7 @@ async def _handle(attempt: Attempt, job: Job | PlainJob) -> Outcome:
         try:
             if is_winding_down:
                 await job._steps.wind_down(job, partial(definition.handler, parameters, job))
-            output = definition.handler(parameters, job)
+            output = interruptible(partial(definition.handler, parameters, job))
         finally:
             if attempt.steps:
                 await attempt.steps.leave()

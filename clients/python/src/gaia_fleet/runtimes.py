@@ -21,6 +21,7 @@ from .attempt import Attempt
 from .connection import OwnThread
 from .errors import Stopped
 from .hooks import Scope as HookScope
+from .interrupts import interruptible
 
 T = TypeVar("T")
 Result = tuple[Any, BaseException | None]  # An output or an error.
@@ -118,11 +119,11 @@ class Threads:
         return function()
 
     async def call(self, code: Any) -> Any:
-        return code()
+        return interruptible(code)
 
     async def body(self, body: Callable[[], Any], around: Callable[[], HookScope], end_turn: Callable[[], None]) -> Any:
         with around():
-            return body()
+            return interruptible(body)
 
     def spawn(self, work: Callable[[], Awaitable[None]]) -> None:
         OwnThread(target=copy_context().run, args=[lambda: finish(cast(Any, work()))], daemon=True).start()

@@ -5,25 +5,26 @@ But libraries start tasks too, for example when a pool opens its first connectio
 through its variables, closures, containers, and objects of the application's classes. Of a library's objects, we look only
 at the attributes of the one whose method is running.
 
-asyncio has no public way to ask for time limits and task groups. So this reads private attributes, each with a default.
-If a version of Python lacks one, a mistake is missed, and nothing fails.
+asyncio does not tell which time limits and task groups a task has. So `watch` notes them when they are made.
 """
 
 import asyncio
 import gc
+import inspect
 import sys
 import sysconfig
 import threading
 import time
 import types
 from collections import deque
-from collections.abc import Iterable, Iterator
-from concurrent.futures import thread as pool_thread
+from collections.abc import Callable, Iterable, Iterator
+from concurrent import futures
 from contextlib import suppress
 from functools import partial
 from itertools import islice
-from queue import Queue, SimpleQueue
+from queue import SimpleQueue
 from typing import Any
+from weakref import WeakKeyDictionary, WeakSet
 
 from .attempt import Attempt, JobFacts
 from .branches import Scope, note_task
@@ -45,6 +46,8 @@ _TRANSPARENT = (
     partial,
     SimpleQueue,
 )
+_in_groups: WeakSet[asyncio.Task[Any]] = WeakSet()
+_time_limits: WeakKeyDictionary[Any, WeakSet[asyncio.TimerHandle]] = WeakKeyDictionary()  # By task.
 
 
 class _Factory:
@@ -57,6 +60,8 @@ class _Factory:
         task: asyncio.Task[Any]
         task = self._previous(loop, coroutine, **options) if self._previous else asyncio.Task(coroutine, loop=loop, **options)
         note_task(task)
+        if _is_called_by_group():
+            _in_groups.add(task)
         return task
 
     def __getattr__(self, name: str) -> Any:
@@ -64,9 +69,27 @@ class _Factory:
         return getattr(self._previous, name)
 
 
+def _is_called_by_group() -> bool:
+    frame = inspect.currentframe()
+    for _ in range(8):  # Other factories can lie between.
+        frame = frame and frame.f_back
+        if frame and frame.f_code is asyncio.TaskGroup.create_task.__code__:
+            return True
+    return False
+
+
 def watch(loop: asyncio.AbstractEventLoop) -> None:
     if not isinstance(previous := loop.get_task_factory(), _Factory):
         loop.set_task_factory(_Factory(previous))
+        if isinstance(loop, asyncio.BaseEventLoop):  # The methods of other loops cannot be replaced.
+            vars(loop).setdefault("call_at", partial(_call_at, loop.call_at))
+
+
+def _call_at(call_at: Any, when: float, callback: Any, *arguments: Any, **options: Any) -> Any:
+    timer = call_at(when, callback, *arguments, **options)
+    if isinstance(getattr(callback, "__self__", None), asyncio.Timeout) and (task := asyncio.current_task()):
+        _time_limits.setdefault(task, WeakSet()).add(timer)
+    return timer
 
 
 def own_task(coroutine: Any) -> asyncio.Task[Any]:
@@ -81,9 +104,9 @@ def live_task(attempt: Attempt, scopes: Iterable[Scope]) -> str | None:
         coroutine: Any = task.get_coro()
         if _awaits_work(coroutine):
             continue
-        if search.reaches_job([coroutine]) or (
-            _is_in_group(task) and search.is_application(getattr(coroutine, "cr_frame", None))
-        ):
+        # A TaskGroup cancels its tasks when the wait raises Suspended, so they are lost even if they do not use the job.
+        is_lost = task in _in_groups and search.is_application(getattr(coroutine, "cr_frame", None))
+        if is_lost or search.reaches_job([coroutine]):
             return f"the task {getattr(coroutine, '__qualname__', task.get_name())}"
     return None
 
@@ -96,19 +119,34 @@ def foreign_threads() -> list[threading.Thread]:
 def live_thread(attempt: Attempt, owner: object, seconds: float = EXIT_SECONDS) -> str | None:
     """Names a thread that uses the job, and does not stop doing so in time. `owner` is the handler's own thread."""
     search, end = _Search(attempt), time.monotonic() + seconds
-    for thread in foreign_threads():
-        while thread is not owner and search.reaches_job(search.variables_of(thread)):
+    for name, variables, has_ended in _work_in_threads([thread for thread in foreign_threads() if thread is not owner]):
+        while not has_ended() and search.reaches_job(variables):
             if time.monotonic() >= end:
-                return f"the thread {thread.name}"
+                return name
             time.sleep(0.005)
     return None
 
 
+def _work_in_threads(threads: list[threading.Thread]) -> Iterator[tuple[str, list[object], Callable[[], bool]]]:
+    """Python does not show the stack of another thread. So we take what each thread, or each call in a pool, was given."""
+    module, has_pool = futures.ThreadPoolExecutor.__module__, False
+    for thread in threads:
+        variables = list(vars(thread).values())
+        if any(type(one) is types.FunctionType and one.__module__ == module for one in variables):
+            has_pool = True
+        else:
+            yield f"the thread {thread.name}", variables, partial(lambda one: not one.is_alive(), thread)
+    if has_pool:  # The module of the pool has an object for each call, with its arguments and its future.
+        kinds = {id(kind) for kind in vars(sys.modules[module]).values() if getattr(kind, "__module__", None) == module}
+        for call in [one for one in gc.get_objects() if id(type(one)) in kinds]:
+            variables = list(getattr(call, "__dict__", {}).values())
+            for future in (one for one in variables if type(one) is futures.Future):
+                yield "a call in a thread pool", variables, future.done
+
+
 def has_time_limit(tasks: list[object]) -> bool:
     """Whether one of the tasks is inside `asyncio.timeout`, which `wait_for` also uses from Python 3.12 on."""
-    timers = getattr(asyncio.get_running_loop(), "_scheduled", ())
-    owners = (getattr(getattr(timer, "_callback", None), "__self__", None) for timer in timers)
-    return any(isinstance(owner, asyncio.Timeout) and getattr(owner, "_task", None) in tasks for owner in owners)
+    return any(not timer.cancelled() for task in tasks if task for timer in _time_limits.get(task, ()))
 
 
 def _awaits_work(coroutine: Any) -> bool:
@@ -118,12 +156,6 @@ def _awaits_work(coroutine: Any) -> bool:
             return bool(coroutine.cr_frame.f_locals["self"].empty())
         coroutine = coroutine.cr_await
     return False
-
-
-def _is_in_group(task: asyncio.Task[Any]) -> bool:
-    """A TaskGroup cancels its tasks when the wait raises Suspended, so they are lost even if they do not use the job."""
-    callbacks = getattr(task, "_callbacks", None) or ()
-    return any(isinstance(getattr(callback, "__self__", None), asyncio.TaskGroup) for callback, _ in callbacks)
 
 
 class _Search:
@@ -142,19 +174,6 @@ class _Search:
 
     def is_application(self, frame: types.FrameType | None) -> bool:
         return frame is not None and self._is_own_module(frame.f_globals.get("__name__", ""))
-
-    def variables_of(self, thread: threading.Thread) -> list[object]:
-        found: list[object] = [getattr(thread, name, None) for name in ("_target", "_args", "_kwargs", "function", "args")]
-        frame = sys._current_frames().get(thread.ident or 0)
-        while frame:
-            if frame.f_code is asyncio.BaseEventLoop.run_forever.__code__:
-                return []  # It runs the tasks of handlers, or of a test.
-            if frame.f_code is Queue.get.__code__ and "item" not in (own := frame.f_locals) and own["self"].empty():
-                return []  # As in `_awaits_work`.
-            if frame.f_globals is vars(pool_thread) or self.is_application(frame):
-                found += list(frame.f_locals.values())
-            frame = frame.f_back
-        return found
 
     def reaches_job(self, roots: list[object]) -> bool:
         seen, waiting = {id(one): one for one in roots}, deque(roots)
@@ -181,7 +200,5 @@ class _Search:
             yield from islice(one, ITEMS_MAX)
         elif kind is types.FunctionType:
             yield from (one.__closure__, one.__defaults__, one.__kwdefaults__)
-        elif kind is getattr(pool_thread, "_WorkItem", None):
-            yield from () if one.future.done() else gc.get_referents(one)
         elif kind in _TRANSPARENT or (not issubclass(kind, type) and self._is_own_module(getattr(kind, "__module__", None))):
             yield from gc.get_referents(one)

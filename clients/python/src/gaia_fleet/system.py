@@ -1,19 +1,25 @@
 """What the processes of a worker need from the operating system. Without Linux's /proc, only process groups are known."""
 
+import atexit
 import ctypes
+import mmap
 import os
 import pickle
 import selectors
 import signal
 import socket
 import sys
+import tempfile
 import time
+import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, NoReturn
 
 from .connection import OwnThread, log
 
+JOBS_MAX = 100  # The fleet gives a worker no more jobs at a time.
+THREADS_SECONDS = 1  # How long a process that exits waits for the threads of the application.
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 _READ_BYTES = 65536
 _PR_SET_PDEATHSIG = 1
@@ -32,6 +38,61 @@ def or_exit(function: Callable[..., None], *arguments: Any) -> None:
     except BaseException:
         log.exception("process %d of the worker exits at once, because one of its threads has failed", os.getpid())
         os._exit(os.EX_SOFTWARE)
+
+
+def exit_despite_threads(status: int) -> NoReturn:
+    """Python waits for all threads before it runs `atexit`, where Sentry sends its last events. An exception ends that wait."""
+
+    def end_wait(*_: object) -> None:
+        sys.unraisablehook = lambda _: None
+        raise SystemExit
+
+    atexit.register(signal.signal, signal.SIGALRM, signal.SIG_IGN)  # The last one runs first.
+    signal.signal(signal.SIGALRM, end_wait)
+    signal.setitimer(signal.ITIMER_REAL, THREADS_SECONDS, THREADS_SECONDS)
+    sys.exit(status)
+
+
+class SharedMemory:
+    """Two bytes for each slot. They need no message, so they work although a child has frozen or crashed."""
+
+    def __init__(self, descriptor: int) -> None:
+        memory = memoryview(mmap.mmap(descriptor, 2 * JOBS_MAX))
+        self.begun = memory[:JOBS_MAX]
+        """A child sets it before it begins the job."""
+        self.stops = memory[JOBS_MAX:]
+        """The supervisor sets it to the number of a reason, from 1."""
+
+    @staticmethod
+    def create() -> int:
+        if sys.platform == "linux":  # A container may have no folder that we can write to.
+            descriptor = os.memfd_create("gaia-fleet")
+        else:
+            descriptor, path = tempfile.mkstemp()
+            os.unlink(path)
+        os.truncate(descriptor, 2 * JOBS_MAX)
+        return descriptor
+
+
+class Tickets:
+    """A pipe with one byte for each job that waits in a child. Both sides read it, and only one of them can get a byte."""
+
+    def __init__(self) -> None:
+        self.reader, self._writer = os.pipe()
+        os.set_blocking(self.reader, False)
+        for descriptor in (self.reader, self._writer):
+            weakref.finalize(self, os.close, descriptor).atexit = False
+
+    def add(self, count: int) -> None:
+        os.write(self._writer, bytes(count))
+
+    @staticmethod
+    def take(reader: int, count: int) -> int:
+        """Returns how many it has got."""
+        try:
+            return len(os.read(reader, count))
+        except BlockingIOError:
+            return 0
 
 
 class Channel:
@@ -120,12 +181,27 @@ def describe_exit(status: int) -> str:
     return f"has exited with {status}" if status >= 0 else f"has died of signal {-status} ({signal.strsignal(-status)})"
 
 
-def resident_bytes(pid: int) -> int:
+def private_bytes(pid: int) -> int:
+    """The memory that the process has written to, and shares with no other."""
     try:
-        with open(f"/proc/{pid}/statm", "rb") as file:
-            return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-    except (FileNotFoundError, ProcessLookupError):  # It has ended.
+        with open(f"/proc/{pid}/smaps_rollup", "rb") as file:
+            return sum(int(line.split()[1]) << 10 for line in file if line.startswith((b"Private_Dirty:", b"SwapPss:")))
+    except (FileNotFoundError, ProcessLookupError, PermissionError):  # It has ended, or has changed its user.
         return 0
+
+
+def connections() -> set[tuple[int, str]]:
+    """The descriptor and the peer of each stream that this process has connected to an address."""
+    found = set()
+    for descriptor in map(int, os.listdir("/dev/fd")):
+        with suppress(OSError):  # It is no socket, or is not connected.
+            one = socket.socket(fileno=descriptor)
+            try:
+                if one.type == socket.SOCK_STREAM and (peer := one.getpeername()):
+                    found.add((descriptor, f"{peer[0]}:{peer[1]}" if isinstance(peer, tuple) else str(peer)))
+            finally:
+                one.detach()
+    return found
 
 
 class ProcessInfo(NamedTuple):
@@ -151,10 +227,26 @@ def processes() -> list[ProcessInfo]:
 def programs(leader: int, among: list[ProcessInfo], seconds: float = float("inf")) -> list[int]:
     """The processes that the leader of a session has started in the last `seconds`, and what those have started."""
     others = [process for process in among if process.pid != leader]
-    family = {leader} | {process.pid for process in others if process.session == leader}
-    while more := {process.pid for process in others if process.parent in family} - family:
-        family |= more
+    family = descendants({leader} | {process.pid for process in others if process.session == leader}, others)
     return [process.pid for process in others if process.pid in family and process.age_seconds <= seconds]
+
+
+def descendants(ancestors: set[int], among: list[ProcessInfo]) -> set[int]:
+    """The result includes the ancestors."""
+    family = set(ancestors)
+    while more := {process.pid for process in among if process.parent in family} - family:
+        family |= more
+    return family
+
+
+def kill_and_wait(pids: list[int]) -> None:
+    """Kills them and what they start meanwhile. It waits at most a second, because a disk can hold one up."""
+    end = time.monotonic() + 1
+    family = {pid for pid in pids if send_signal(pid, signal.SIGSTOP)}
+    while family and time.monotonic() < end:
+        alive = processes()
+        family = descendants(family, alive).intersection(process.pid for process in alive)
+        family = {pid for pid in family if send_signal(pid, signal.SIGKILL)}
 
 
 def kill_with_programs(leader: int) -> None:
@@ -167,6 +259,10 @@ def kill_with_programs(leader: int) -> None:
 
 def kill_group(leader: int) -> None:
     _send(os.killpg, leader, signal.SIGKILL)
+
+
+def send_signal(pid: int, number: int) -> bool:
+    return _send(os.kill, pid, number)
 
 
 def _send(kill: Callable[[int, int], None], pid: int, number: int) -> bool:

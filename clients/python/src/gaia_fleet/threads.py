@@ -5,11 +5,12 @@ idle. So there are never more threads than calls have run at once, and no call w
 """
 
 import os
+import queue
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextvars import copy_context
-from queue import Empty, SimpleQueue
+from queue import SimpleQueue
 from typing import Any
 
 from .connection import OwnThread
@@ -56,7 +57,7 @@ class _Pool:
         with self._lock:
             if self._idle:
                 return self._idle.pop().put(call)
-        inbox: SimpleQueue[Call] = SimpleQueue()
+        inbox: SimpleQueue[Call] = queue.SimpleQueue()  # gevent may have replaced this class since our import.
         inbox.put(call)
         OwnThread(target=self._serve, args=[inbox], daemon=True).start()
 
@@ -69,7 +70,7 @@ class _Pool:
             try:
                 # The caller's next call can follow the answer at once, and must find this thread idle.
                 inbox.get(timeout=IDLE_SECONDS_MAX).run(before_answer=become_idle)
-            except Empty:
+            except queue.Empty:
                 with self._lock:
                     if inbox in self._idle:
                         return self._idle.remove(inbox)

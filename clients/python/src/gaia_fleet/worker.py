@@ -6,7 +6,7 @@
 It runs no code of the application, so no handler can keep it from renewing the lease.
 Three more threads renew the lease, send progress, and repeat outcomes that the database has turned away.
 The main thread checks all time limits, and sends no request meanwhile.
-A job counts towards the pool's capacity until its handler has ended and its outcome is written. That bounds every queue here.
+A job takes a slot until its handler has ended and its outcome is written. That bounds every queue here.
 """
 
 import math
@@ -23,8 +23,9 @@ from .attempt import Outcome, failed
 from .connection import Connection, log
 from .errors import FleetError
 from .fleet import set_schedule
-from .pool import SUSPECT_NOTE, Pool, Rules, Slot
-from .system import start_thread
+from .pool import Pool
+from .slots import NOT_BEGUN, SUSPECT_NOTE, Slot
+from .system import JOBS_MAX, start_thread
 
 STOP_SECONDS = 5  # After this time, a handler that must stop has an alarm (rule 7), or ends a worker whose drain time is over.
 CLAIM_WAIT_SECONDS = 2  # A worker that drains must wait for its last claim.
@@ -32,6 +33,7 @@ LAST_CLAIM_SECONDS = 4  # After a signal, how long a worker without jobs waits f
 BATCH_SECONDS = 0.01  # How long an outcome waits for others to share its request.
 BATCH_BYTES = 1_000_000
 PROGRESS_SECONDS = HELD_UP_SECONDS = 1
+PREFETCH_SECONDS = 10  # How long the worker stays registered with more slots, after it has claimed ahead.
 RENEW_SECONDS = 2  # More often than the lease needs, because a renewal also tells which jobs are cancelled.
 
 ClaimID = tuple[str, int]
@@ -54,12 +56,10 @@ class Report:
 
 
 class Worker:
-    def __init__(
-        self, connection: Connection, pool: Pool, types: dict[str, Rules], *, name: str, drain_seconds: float, release: str | None
-    ) -> None:
-        self.connection, self.pool, self.types, self.drain_seconds = connection, pool, types, drain_seconds
+    def __init__(self, connection: Connection, pool: Pool, *, name: str, drain_seconds: float, release: str | None) -> None:
+        self.connection, self.pool, self.types, self.drain_seconds = connection, pool, pool.types, drain_seconds
         self.profile: dict[str, Any] = {"name": name, "host": socket.gethostname(), "release": release}
-        self.profile |= {"types": [rules.description for rules in types.values()], "instance": uuid.uuid4().hex}
+        self.profile |= {"types": [rules.description for rules in self.types.values()], "instance": uuid.uuid4().hex}
         self.profile["kind"] = f"gaia-fleet {__version__}"
         self.epoch: Epoch | None = None
 
@@ -74,7 +74,7 @@ class Worker:
 
         while tries_again() and not self.pool.is_draining:
             try:
-                me = self.register(self.pool.limits.slots, previous, tries_again)
+                me = self.register(self.pool.slots, previous, tries_again)
             except FleetError:
                 if stops:
                     return
@@ -96,7 +96,7 @@ class Worker:
             return "the worker is draining"
         if not self.epoch or not self.epoch.is_safe():
             return "the worker has no lease"
-        return None if self.pool.can_start else "no process is ready to run handlers"
+        return None if self.pool.is_ready else "no process is ready to run handlers"
 
 
 class Epoch:
@@ -118,6 +118,7 @@ class Epoch:
         self.outbox: list[Report] = []
         self.held_up: list[Report] = []  # The database has turned them away. They must not hold up the other outcomes.
         self.claims_sent = self.claims_answered = 0
+        self.has_backlog = False  # The last claim has got all that it asked for.
         with self.changed:
             self.pool.on_outcome, self.pool.epoch = self.add_outcome, (self.path, self.number, self.lease_seconds / 20)
             self.note_renewal(sent_at)
@@ -221,33 +222,40 @@ class Epoch:
 
     def claim(self) -> None:
         """Sends one claim at a time (rule 4)."""
-        registered = self.pool.limits.slots
+        registered, prefetch_ends_at = self.pool.slots, 0.0
         while not self.ended.is_set():
-            if registered != self.pool.capacity and self.can_run():  # The fleet counts abandoned handlers too.
-                registered = self.pool.capacity
-                self.worker.register(registered, self.worker_id, lambda: not self.ended.is_set())
             with self.changed:
-                if not self.changed.wait_for(self.can_claim, self.sweep_seconds):
+                if not self.changed.wait_for(lambda: self.can_claim(JOBS_MAX), self.sweep_seconds):
                     continue
                 self.changed.wait_for(lambda: not self.pool.running, BATCH_SECONDS / 2)
-                if not self.can_claim() or registered != self.pool.capacity:
-                    continue
-                batch = self.take("complete")
-                claim = {"request": uuid.uuid4().hex, "max": registered - len(self.slots) + len(batch)}
-                self.claims_sent += 1
-            answer = self.send_claim(batch, claim)
+                # The fleet gives a worker no more jobs than it has slots, and shows people how many of them are in use.
+                if self.pool.room(self.has_backlog) + self.pool.running > self.pool.slots:
+                    prefetch_ends_at = time.monotonic() + PREFETCH_SECONDS
+                slots = self.pool.slots + (self.pool.limits.prefetch if time.monotonic() < prefetch_ends_at else 0)
+                if (slots := min(slots, JOBS_MAX)) == registered:
+                    if not self.can_claim(registered):
+                        self.changed.wait(self.sweep_seconds)
+                        continue
+                    batch = self.take("complete")
+                    wanted = min(self.pool.room(self.has_backlog), registered - len(self.slots) + len(batch))
+                    self.claims_sent += 1
+            if slots != registered:
+                self.worker.register(registered := slots, self.worker_id, lambda: not self.ended.is_set())
+                continue
+            answer = self.send_claim(batch, {"request": uuid.uuid4().hex, "max": wanted})
             with self.changed:
                 if answer["status"] == "draining":
                     self.pool.drain()
+                self.has_backlog = len(answer["jobs"]) == wanted
                 self.start(answer["jobs"])
                 self.claims_answered += 1
 
-    def can_claim(self) -> bool:
-        room = self.pool.capacity - len(self.slots) + any(report.verb == "complete" for report in self.outbox)
-        return room > 0 and self.can_run()
+    def can_claim(self, slots: int) -> bool:
+        free = slots - len(self.slots) + any(report.verb == "complete" for report in self.outbox)
+        return free > 0 and self.can_run() and self.pool.room(self.has_backlog) > 0
 
     def can_run(self) -> bool:
-        return self.is_safe() and self.pool.can_start and not self.pool.is_draining
+        return self.is_safe() and not self.pool.is_draining
 
     def send_claim(self, batch: list[Report], claim: dict[str, Any]) -> Any:
         try:
@@ -276,7 +284,7 @@ class Epoch:
             self.pool.start(list(slots.values()))
         else:
             for slot in slots.values():
-                self.pool.finish(slot, Outcome("release", {}))
+                self.pool.finish(slot, NOT_BEGUN)
 
     # Outcomes
 

@@ -1,4 +1,4 @@
-"""Sets up Django for `gaia-fleet worker gaia_fleet.django.worker:fleet`. The handlers' processes are forked after this import."""
+"""Sets up Django for `gaia-fleet worker gaia_fleet.django.worker:fleet`."""
 
 import django
 from django.apps import apps
@@ -19,8 +19,8 @@ for alias, params in getattr(settings, "TASKS", {}).items():
     if hasattr(backend := import_string(params["BACKEND"]), "declare_handlers"):
         backend(alias, params).declare_handlers()
 
-# The application may have used its databases while it was imported. Two processes must not share a socket, and the threads of
-# a pool do not survive a fork.
+# The application may have used its databases while it was imported. With `--preload`, the processes are forked after this.
+# They must not share a socket, and the threads of a pool do not survive a fork.
 caches.close_all()
 for connection in connections.all(initialized_only=True):
     connection.close()
