@@ -24,7 +24,7 @@ fleet = Fleet()
 
 
 @fleet.job(f"{SUBSYSTEM}.noop.v1")
-def no_op(_parameters, _job):
+def no_op():
     count_job()
 
 

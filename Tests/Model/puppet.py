@@ -108,9 +108,9 @@ class Puppet:
                 await asyncio.wait_for(job.signal(name), 600)
             case "call":
                 type, undo = fleet.type(child["type"]), self.undo(order)
-                await job.call(name, type, child["payload"], key=child.get("key"), undo=undo, **options_of(child))
+                await job.call(name, type.using(key=child.get("key"), **options_of(child)).new(**child["payload"]), undo=undo)
             case "enqueue":
-                new = fleet.type(child["type"]).new(child["payload"], key=child["key"], **options_of(child))
+                new = fleet.type(child["type"]).using(key=child["key"], **options_of(child)).new(**child["payload"])
                 await job.enqueue([new], after=child.get("after", []), before=order.get("before"))
             case "all":
                 await job.all(name, *(partial(branch, wait) for wait in order["branches"]))
@@ -126,7 +126,7 @@ class Puppet:
                 end(await puppet.ask(job=self.job.key, undo=order["undo_name"], body=self.job.step_key(order["undo_name"])))
 
         if order.get("undo") == "call":
-            return Undo.call(fleet.type(f"{SUBSYSTEM}.work.v1"), lambda _: {"name": "undo", "version": 0})
+            return Undo.call(lambda _: fleet.type(f"{SUBSYSTEM}.work.v1").new(name="undo", version=0))
         return Undo(body, at_most_once=order["undo"] == "once") if "undo" in order else None
 
     async def step_beside_failure(self, name: str) -> None:
@@ -157,7 +157,7 @@ async def connect(job: Job) -> AsyncIterator[Puppet]:
         writer.close()
 
 
-async def handle(parameters: dict[str, Any], job: Job) -> float:
+async def handle(job: Job, **parameters: Any) -> float:
     job._attempt.step_grace_seconds = 0  # A body that hangs would only use it up.
     async with connect(job) as puppet:
         return await puppet.perform(parameters["version"])

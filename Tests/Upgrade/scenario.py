@@ -69,7 +69,7 @@ class Scenario:
         return response.json()
 
     def send(self, name: str, key: str, parameters: object = None, **options: Any) -> None:
-        self.fleet.type(f"shop.{name}.v1").send(parameters or {}, key=key, **options)
+        self.fleet.type(f"shop.{name}.v1").using(key=key, **options).send(**parameters or {})
 
     def python_worker(self, **settings: str) -> Process:
         settings |= {"GAIA_URL": self.servers.url, "GAIA_TOKEN": self.token, "EFFECTS": str(self.effects)}
@@ -153,12 +153,12 @@ class Scenario:
             "learner": "mina",
             "lesson": "sums",
         }
-        self.fleet.type("usability.record.v1").send({"app": "maths", "events": [event]}, key="events").result(timeout=120)
+        self.fleet.type("usability.record.v1").using(key="events").send(app="maths", events=[event]).result(timeout=120)
         self.gaia("route", "add", "/api/chat", "--service", "chat")
         self.http("PUT", "/v1/services/chat/chat-1", {"address": "10.1.0.7", "port": 8000})
         for key, priority in ("asking", 5), ("task", 0):
-            self.fleet.type("session.task.v1").send({"lesson": "parser", "title": "Write the lexer"}, key=key, priority=priority)
-        self.fleet.type("gaia.noop.v1").send({}, key="noop").result(timeout=120)
+            self.fleet.type("session.task.v1").using(key=key, priority=priority).send(lesson="parser", title="Write the lexer")
+        self.fleet.type("gaia.noop.v1").using(key="noop").send().result(timeout=120)
         worker.terminate()
         worker.wait()
         self.sql("select gaia.enqueue('gaia.noop.v1', '{}', 'in-broker')")

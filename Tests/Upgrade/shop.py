@@ -24,25 +24,25 @@ async def hang_before_the_dump() -> None:
 
 
 @fleet.job("shop.plain.v1")
-async def plain(params: Parameters, job: Job) -> str:
+async def plain(job: Job, **params: Any) -> str:
     if "fail" in params and "BEFORE_THE_DUMP" in os.environ:
         raise Failure("it fails until the dump", kind=params["fail"])
     return await effect(job, "run")
 
 
 @fleet.job("shop.paused.v1")
-async def paused(params: Parameters, job: Job) -> str:
+async def paused(job: Job) -> str:
     return await effect(job, "run")
 
 
 @fleet.job("shop.limited.v1")
-async def limited(params: Parameters, job: Job) -> str:
+async def limited(job: Job) -> str:
     async with job.permit("mail"):
         return await effect(job, "run")
 
 
 @fleet.job("shop.pay.v1", repeatable=False)
-async def pay(params: Parameters, job: Job) -> str:
+async def pay(job: Job, **params: Any) -> str:
     await effect(job, "pay")
     if "hang" in params:
         await hang_before_the_dump()
@@ -50,7 +50,7 @@ async def pay(params: Parameters, job: Job) -> str:
 
 
 @fleet.job("shop.locking.v1")
-async def locking(params: Parameters, job: Job) -> str:
+async def locking(job: Job) -> str:
     async with job.lock("stock"):
         await job.step("first", effect, job, "first")
         await hang_before_the_dump()
@@ -58,7 +58,7 @@ async def locking(params: Parameters, job: Job) -> str:
 
 
 @fleet.job("shop.order.v1")
-async def order(params: Parameters, job: Job) -> list[Any]:
+async def order(job: Job, **params: Any) -> list[Any]:
     async def refund(payment: str) -> None:
         await effect(job, "refund")
 
@@ -68,5 +68,5 @@ async def order(params: Parameters, job: Job) -> list[Any]:
     if "signal" in params:
         results.append(await job.signal("approved", within=MONTH))
     if "call" in params:
-        results.append(await job.call("child", order, {"signal": True}))
+        results.append(await job.call("child", order.new(signal=True)))
     return results

@@ -128,10 +128,10 @@ def test_the_library_sends_a_built_in_job_before_any_worker_has_started(shop: Ap
     payload = {"url": "https://example.org/", "response": "file", "file": "data:payroll.csv"}
     shop.grant("enqueue:api")
     with pytest.raises(psycopg.errors.InsufficientPrivilege, match="write-file:data:payroll"), shop.connection.transaction():
-        request.send(payload, key="payroll", transaction=shop.connection)
+        request.using(key="payroll", transaction=shop.connection).send(**payload)
     shop.grant("enqueue:api write-file:data:payroll.csv")
     with shop.connection.transaction():
-        request.send(payload, key="payroll", transaction=shop.connection)
+        request.using(key="payroll", transaction=shop.connection).send(**payload)
     assert shop.ledger.sql("select producer from gaia.job where key = 'payroll'") == [f"sql {shop.role}"]
 
 

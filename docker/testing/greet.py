@@ -1,9 +1,9 @@
 """The Python worker of the scenario `development`."""
-from gaia_fleet import Fleet, PlainJob
+from gaia_fleet import Fleet
 
 fleet = Fleet()
 
 
 @fleet.job("hello.greet.v1")
-def greet(person: dict[str, str], job: PlainJob) -> str:
-    return f"Hello, {person['name']}!"
+def greet(name: str) -> str:
+    return f"Hello, {name}!"

@@ -12,7 +12,6 @@ import socket
 import subprocess
 import threading
 import time
-from dataclasses import dataclass, replace
 from datetime import timedelta
 from urllib.parse import urlsplit
 
@@ -23,23 +22,6 @@ LEAK_BYTES = 100 << 20  # Above the worker's --max-memory, and below the checker
 fleet = Fleet()
 leaked: list[object] = []
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-
-
-@dataclass
-class EffectWork:
-    ms: int
-    failures: int
-    nonce: str
-    group: str | None = None
-
-
-@dataclass
-class StepsWork:
-    role: str
-    child: str
-    fails: bool
-    doubt: str
-    hasUndo: bool  # Always false here. A Swift session that runs the child needs the member.
 
 
 async def report(job: Job | PlainJob, step: str, nonce: str, more: dict[str, str]) -> None:
@@ -58,19 +40,20 @@ async def report(job: Job | PlainJob, step: str, nonce: str, more: dict[str, str
 
 
 @fleet.job("pulled.effect.v1")
-async def effect(work: EffectWork, job: Job) -> None:
-    group = {"group": work.group} if work.group else {}
+async def effect(job: Job, ms: int, failures: int, nonce: str, group: str | None = None) -> None:
+    more = {"group": group} if group else {}
     if group:
-        await report(job, "begin", work.nonce, group)
-    await asyncio.sleep(work.ms / 1000)
+        await report(job, "begin", nonce, more)
+    await asyncio.sleep(ms / 1000)
     job.progress(note=f"attempt {job.attempt}")
-    await report(job, "effect", work.nonce, group)
-    if job.attempt <= work.failures:
+    await report(job, "effect", nonce, more)
+    if job.attempt <= failures:
         raise Failure("fails on purpose")
 
 
 @fleet.job("pulled.steps.v1")
-async def steps(work: StepsWork, job: Job) -> str:
+async def steps(job: Job, role: str, child: str, fails: bool, doubt: str, hasUndo: bool) -> str:
+    # `hasUndo` is always false here. A Swift session that runs the child needs the member.
     async def have_effect(name: str) -> None:
         await report(job, "effect", "first", {"stepName": name})
         await asyncio.sleep(0.15)  # So that faults hit steps between their effect and their record.
@@ -92,22 +75,22 @@ async def steps(work: StepsWork, job: Job) -> str:
         await step(f"read-{number}-{await job.signal('go', str, step=f'signal-{number}')}")
 
     await step("begin")
-    if work.fails:
+    if fails:
         raise Failure("fails permanently on purpose", kind="permanent")
-    if work.role == "order":
-        await job.step_at_most_once("charge", charge, work.doubt if job.token == 1 else "never")
+    if role == "order":
+        await job.step_at_most_once("charge", charge, doubt if job.token == 1 else "never")
         await job.sleep("pause", timedelta(milliseconds=500))
         await read(1)
-        if await job.call("call", steps, replace(work, role="ship"), key=work.child) != "ship":
+        if await job.call("call", steps.using(key=child).new("ship", child, fails, doubt, hasUndo)) != "ship":
             raise Failure("the call has returned a wrong output", kind="permanent")
         await read(2)
     await step("end")
-    return work.role
+    return role
 
 
-def begin_unruly(work: EffectWork, job: PlainJob, step: str) -> socket.socket:
+def begin_unruly(nonce: str, job: PlainJob, step: str) -> socket.socket:
     """Returns a socket that stays open in this process. The run fails if /proc/net/unix still has its name at the end."""
-    asyncio.run(report(job, step, work.nonce, {}))
+    asyncio.run(report(job, step, nonce, {}))
     mark = socket.socket(socket.AF_UNIX)
     mark.bind(f"\0{os.environ['CHAOS_MARK']}{job.token}:{job.key}")
     leaked.append(mark)
@@ -119,19 +102,19 @@ def start_program(mark: socket.socket) -> None:
     leaked.append(subprocess.Popen(["sleep", "3600"], pass_fds=[mark.fileno()], start_new_session=True))
 
 
-def hang(work: EffectWork, job: PlainJob) -> None:
-    start_program(begin_unruly(work, job, "attempt"))
+def hang(job: PlainJob, nonce: str) -> None:
+    start_program(begin_unruly(nonce, job, "attempt"))
     threading.Event().wait()
 
 
-def leak(work: EffectWork, job: PlainJob) -> None:
-    begin_unruly(work, job, "effect")
+def leak(job: PlainJob, nonce: str) -> None:
+    begin_unruly(nonce, job, "effect")
     while resident_bytes(os.getpid()) < LEAK_BYTES:
         leaked.append(b"x" * (1 << 20))
 
 
-def crash(work: EffectWork, job: PlainJob) -> None:
-    start_program(begin_unruly(work, job, "attempt"))
+def crash(job: PlainJob, nonce: str) -> None:
+    start_program(begin_unruly(nonce, job, "attempt"))
     ctypes.string_at(0)
 
 

@@ -129,7 +129,7 @@ class CredentialRig:
         }
 
     def send(self, job_type: str, payload: dict[str, Any], attempts: int = 1) -> Any:
-        return self.fleet.type(job_type).send(payload, key=secrets.token_hex(8), attempts=attempts, backoff="fixed 100ms")
+        return self.fleet.type(job_type).using(key=secrets.token_hex(8), attempts=attempts, backoff="fixed 100ms").send(**payload)
 
     def ended(self, job: Any) -> dict[str, Any]:
         """The job's record. Neither it nor the worker's log has a secret, or a part of one."""

@@ -55,20 +55,20 @@ class Order(BaseModel):
 
 
 @fleet.job(f"{SUBSYSTEM}.total.v1")
-async def total(params: dict[str, str], job: Job) -> int:
+async def total(job: Job) -> int:
     async with sessions() as session:
         return await session.scalar(select(func.sum(Booking.cents))) or 0
 
 
 @fleet.job(f"{SUBSYSTEM}.fail.v1", attempts=1)
-def fail(params: dict[str, str], job: PlainJob) -> None:
+def fail(job: PlainJob, **params: str) -> None:
     if "user" in params:
         sentry_sdk.set_user({"id": params["user"]})
     raise ZeroDivisionError(job.key)
 
 
 @fleet.job(f"{SUBSYSTEM}.fail-async.v1", attempts=1)
-async def fail_async(params: dict[str, str], job: Job) -> None:
+async def fail_async(job: Job, **params: str) -> None:
     if "user" in params:
         sentry_sdk.set_user({"id": params["user"]})
     raise ZeroDivisionError(job.key)
@@ -83,7 +83,7 @@ async def open_session() -> AsyncIterator[AsyncSession]:
 async def create_order(order: Order, session: Annotated[AsyncSession, Depends(open_session)]) -> str:
     async with session.begin():
         session.add(Booking(name=order.name, cents=order.cents))
-        job = await total.send_async({}, key=order.name, transaction=session)
+        job = await total.using(key=order.name, transaction=session).send_async()
         if order.cents < 0:
             raise HTTPException(422, "the amount is negative")
     return job.id
@@ -91,5 +91,5 @@ async def create_order(order: Order, session: Annotated[AsyncSession, Depends(op
 
 @app.get("/total")
 async def read_total(key: str) -> int:
-    job = await total.send_async({}, key=key)
+    job = await total.using(key=key).send_async()
     return await job.result_async(timeout=120)

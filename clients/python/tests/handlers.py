@@ -13,8 +13,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
 from decimal import Decimal
+from functools import partial
 from pathlib import Path
-from typing import Any, cast
+from typing import Annotated, Any, cast
+
+from pydantic import AfterValidator
 
 from gaia_fleet import CallFailed, Failure, Fleet, Job, JobFacts, PlainJob, SignalTimedOut, Snooze
 
@@ -57,12 +60,6 @@ class Payment:
 
 
 @dataclass
-class Shipment:
-    order: Order
-    payment: Payment
-
-
-@dataclass
 class Receipt:
     text: str
 
@@ -73,25 +70,25 @@ async def charge(order: Order) -> Payment:
 
 
 @fleet.job(f"{SUBSYSTEM}.ship.v1")
-def ship(shipment: Shipment, job: PlainJob) -> Receipt:
-    return Receipt(f"order {shipment.order.id} for {job.subject}: {shipment.payment.cents} cents")
+def ship(job: PlainJob, order: Order, payment: Payment) -> Receipt:
+    return Receipt(f"order {order.id} for {job.subject}: {payment.cents} cents")
 
 
 @fleet.job(f"{SUBSYSTEM}.order.v1", attempts=5)
-async def order(params: Order, job: Job) -> Receipt:
+async def order(job: Job, id: int) -> Receipt:
     """Charges and ships an order."""
-    payment = await job.step("charge", charge, params)
+    payment = await job.step("charge", charge, Order(id))
     await job.signal("approved", within=timedelta(days=3))
-    return await job.call("ship", ship, Shipment(params, payment))
+    return await job.call("ship", ship.new(Order(id), payment))
 
 
 @fleet.job(f"{SUBSYSTEM}.echo.v1")
-def echo(params: dict[str, Any], job: PlainJob) -> Any:
+def echo(job: PlainJob, **params: Any) -> Any:
     note(job.key)
     return "x" * params["bytes"] if "bytes" in params else params
 
 
-def misbehave(params: dict[str, Any], job: PlainJob) -> Any:
+def misbehave(job: PlainJob, **params: Any) -> Any:
     note("start")
     if is_open():
         return "mended"
@@ -113,17 +110,17 @@ failing_once = fleet.job(f"{SUBSYSTEM}.fail-once.v1", attempts=2, repeatable=Fal
 
 
 @fleet.job(f"{SUBSYSTEM}.fail-step.v1", attempts=2)
-def failing_step(params: dict[str, Any], job: PlainJob) -> Any:
-    return job.step_at_most_once("pay", misbehave, params, job)
+def failing_step(job: PlainJob, **params: Any) -> Any:
+    return job.step_at_most_once("pay", partial(misbehave, job, **params))
 
 
-def wait_at_gate(params: dict[str, Any], job: JobFacts) -> int:
+def wait_at_gate(job: JobFacts, how: str = "") -> int:
     """How it waits: `checks` stops when asked, `deaf` does not, and `frozen` holds the global lock."""
     with running(job.key):
-        if params["how"] == "frozen" and not is_open():
+        if how == "frozen" and not is_open():
             ctypes.PyDLL(None).system(f"until [ -e {FOLDER}/gate ] || ! kill -0 $PPID; do sleep 0.05; done".encode())
         while not is_open():
-            if params["how"] == "checks":
+            if how == "checks":
                 job.check()
             time.sleep(0.01)
     return job.token
@@ -134,10 +131,10 @@ fleet.job(f"{SUBSYSTEM}.once.v1", repeatable=False)(wait_at_gate)
 hasty = fleet.job(f"{SUBSYSTEM}.hasty.v1", attempts=2, timeout=timedelta(milliseconds=100))(wait_at_gate)
 
 
-async def wait_in_loop(params: dict[str, Any], job: Job) -> int:
+async def wait_in_loop(job: Job, how: str = "") -> int:
     with running(job.key):
         while not is_open():
-            time.sleep(0.01) if params["how"] == "deaf" else await asyncio.sleep(0.01)
+            time.sleep(0.01) if how == "deaf" else await asyncio.sleep(0.01)
     return job.token
 
 
@@ -145,25 +142,25 @@ fleet.job(f"{SUBSYSTEM}.async.v1")(wait_in_loop)
 
 
 @fleet.job(f"{SUBSYSTEM}.steps.v1")
-async def steps(params: dict[str, Any], job: Job) -> int:
+async def steps(job: Job, **params: Any) -> int:
     await job.step("first", note, "first")
     step: Any = job.step if params["repeatable"] else job.step_at_most_once
-    return int(await step("second", wait_at_gate, params, job))
+    return int(await step("second", wait_at_gate, job, params["how"]))
 
 
 @fleet.job(f"{SUBSYSTEM}.pay-later.v1")
-def pay_later(params: dict[str, Any], job: PlainJob) -> None:
-    wait_at_gate(params, job)
+def pay_later(job: PlainJob, **params: Any) -> None:
+    wait_at_gate(job, params["how"])
     job.step_at_most_once("pay", note, "pay")
 
 
 @fleet.job(f"{SUBSYSTEM}.pay.v1")
-async def pay(params: dict[str, Any], job: Job) -> None:
+async def pay(job: Job) -> None:
     await job.step_at_most_once("pay", note, job.key)
 
 
 @fleet.job(f"{SUBSYSTEM}.pay-both.v1")
-async def pay_both(params: dict[str, Any], job: Job) -> None:
+async def pay_both(job: Job) -> None:
     """Begins a second at-most-once step while the first one runs."""
 
     async def second() -> None:
@@ -171,22 +168,22 @@ async def pay_both(params: dict[str, Any], job: Job) -> None:
             await asyncio.sleep(0.01)
         await job.step_at_most_once("second", note, "second")
 
-    await asyncio.gather(job.step_at_most_once("first", wait_in_loop, {"how": "checks"}, job), second())
+    await asyncio.gather(job.step_at_most_once("first", wait_in_loop, job, "checks"), second())
 
 
 @fleet.job(f"{SUBSYSTEM}.together.v1")
-async def together(params: dict[str, Any], job: Job) -> list[Any]:
+async def together(job: Job) -> list[Any]:
     async def ask() -> None:
         await job.step("draft", asyncio.sleep, 0.2)
         await job.step("ask", note, "asked")
 
     answer, _ = await job.all("talk", job.signal("answer", Order), ask)
-    parts = await job.all("parts", *(job.call(f"part-{number}", echo, {"n": number}) for number in range(40)))
+    parts = await job.all("parts", *(job.call(f"part-{number}", echo.new(n=number)) for number in range(40)))
     return [answer.id, sum(part["n"] for part in parts)]
 
 
 @fleet.job(f"{SUBSYSTEM}.waits.v1")
-def waits(params: dict[str, Any], job: PlainJob) -> list[str]:
+def waits(job: PlainJob) -> list[str]:
     caught = []
     job.sleep("nap", timedelta(milliseconds=10))
     try:
@@ -194,31 +191,31 @@ def waits(params: dict[str, Any], job: PlainJob) -> list[str]:
     except SignalTimedOut as error:
         caught.append(error.code)
     try:
-        job.call("child", failing, {"how": "permanent"})
+        job.call("child", failing.new(how="permanent"))
     except CallFailed as error:
         caught.append(error.code)
     return caught
 
 
 @fleet.job(f"{SUBSYSTEM}.twice.v1")
-def twice(params: dict[str, Any], job: PlainJob) -> None:
+def twice(job: PlainJob) -> None:
     for _ in range(2):
         job.step("same", note, "body")
 
 
 @fleet.job(f"{SUBSYSTEM}.guarded.v1")
-async def guarded(params: dict[str, Any], job: Job) -> None:
+async def guarded(job: Job, **params: Any) -> None:
     note("asks")
     await job.spend(f"{SUBSYSTEM}.rate")
     async with job.lock(SUBSYSTEM, within=timedelta(0)) if params["by"] == "lock" else job.permit(SUBSYSTEM):
-        await wait_in_loop({"how": "checks"}, job)
+        await wait_in_loop(job, "checks")
 
 
 @fleet.job(f"{SUBSYSTEM}.beside-lock.v1")
-async def beside_lock(params: dict[str, Any], job: Job) -> None:
+async def beside_lock(job: Job) -> None:
     async def hold() -> None:
         async with job.lock(SUBSYSTEM):
-            await wait_in_loop({"how": "checks"}, job)
+            await wait_in_loop(job, "checks")
 
     async def fail() -> None:
         while not is_open("fail"):
@@ -229,32 +226,32 @@ async def beside_lock(params: dict[str, Any], job: Job) -> None:
 
 
 @fleet.job(f"{SUBSYSTEM}.sum.v1")
-async def add_up(params: dict[str, Any], job: Job) -> int:
+async def add_up(job: Job) -> int:
     return sum([part.output["n"] async for part in job.upstream() if part.output])
 
 
 @fleet.job(f"{SUBSYSTEM}.review.v1")
-async def review(params: dict[str, str], job: Job) -> list[Any]:
+async def review(job: Job, /, **params: str) -> list[Any]:
     await job.confirm_claim()
     return [(await job.upstream_job(params["job"])).output, [failure.id for failure in await job.upstream_failures()]]
 
 
 @fleet.job(f"{SUBSYSTEM}.fan.v1")
-async def fan_out(params: dict[str, Any], job: Job) -> None:
-    [total] = await job.enqueue([add_up.new({}, key="sum")], after=[job.id])
-    await job.enqueue([echo.new({"n": number}, key=f"part-{number}") for number in range(params["parts"])], before=total)
+async def fan_out(job: Job, **params: Any) -> None:
+    [total] = await job.enqueue([add_up.using(key="sum").new()], after=[job.id])
+    await job.enqueue([echo.using(key=f"part-{number}").new(n=number) for number in range(params["parts"])], before=total)
 
 
 @fleet.job(f"{SUBSYSTEM}.talk.v1")
-async def talk(params: dict[str, Any], job: Job) -> None:
+async def talk(job: Job) -> None:
     logging.getLogger("app").info("first")
     job.progress(0.5, "half")
-    await job.step("wait", wait_at_gate, {"how": "checks"}, job)
+    await job.step("wait", wait_at_gate, job, "checks")
     await job.step("log", logging.getLogger("app").warning, "second")
 
 
 @fleet.job(f"{SUBSYSTEM}.diary.v1", timeout=timedelta(hours=1))
-async def diary(params: dict[str, Any], job: Job) -> list[float]:
+async def diary(job: Job) -> list[float]:
     """Returns the times of its log lines."""
     records = [logging.makeLogRecord({"msg": text, "levelno": logging.INFO}) for text in ("one", "two")]
     for record in records:
@@ -263,7 +260,7 @@ async def diary(params: dict[str, Any], job: Job) -> list[float]:
 
 
 @fleet.job(f"{SUBSYSTEM}.trace.v1")
-async def trace_id(params: dict[str, Any], job: Job) -> int:
+async def trace_id(job: Job) -> int:
     from opentelemetry import trace
 
     return trace.get_current_span().get_span_context().trace_id
@@ -286,18 +283,17 @@ class DeclinedError(Failure):
         self.card = card
 
 
-@dataclass
-class Trouble:
-    how: str
-    size: int = 0
+def check_trouble(how: str) -> str:
+    if how == "exit-in-parameters":
+        sys.exit(1)
+    return how
 
-    def __post_init__(self) -> None:
-        if self.how == "exit-in-parameters":
-            sys.exit(1)
+
+Trouble = Annotated[str, AfterValidator(check_trouble)]
 
 
 @fleet.job(f"{SUBSYSTEM}.answers.v1")
-async def answers(params: dict[str, list[int]], job: Job) -> list[int]:
+async def answers(job: Job, **params: list[int]) -> list[int]:
     """Records texts of these sizes at the same time, and reads them again in its next attempt."""
     async with asyncio.TaskGroup() as group:
         texts = [group.create_task(job.step(str(n), lambda count: "x" * count, size)) for n, size in enumerate(params["sizes"])]
@@ -306,8 +302,8 @@ async def answers(params: dict[str, list[int]], job: Job) -> list[int]:
 
 
 @fleet.job(f"{SUBSYSTEM}.trouble.v1", attempts=1)
-def trouble(params: Trouble, job: PlainJob) -> Any:
-    match params.how:
+def trouble(job: PlainJob, how: Trouble, size: int = 0) -> Any:
+    match how:
         case "unprintable":
             raise UnprintableError
         case "subclass":
@@ -324,9 +320,9 @@ def trouble(params: Trouble, job: PlainJob) -> Any:
             until_reported(job)
         case "deep" | "deep-step":
             nested: list[Any] = []
-            for _ in range(params.size):
+            for _ in range(size):
                 nested = [nested]
-            return nested if params.how == "deep" else job.step("nest", lambda: nested)
+            return nested if how == "deep" else job.step("nest", lambda: nested)
         case "fork":
             return end_processes()
     return None
@@ -358,14 +354,14 @@ def end_processes() -> list[int | None]:
 
 
 @fleet.job(f"{SUBSYSTEM}.async-trouble.v1", attempts=1)
-async def async_trouble(params: Trouble, job: Job) -> None:
+async def async_trouble(job: Job, how: Trouble) -> None:
     async def leave() -> None:
         sys.exit(1)
 
     def fail() -> None:
         raise EmptyError
 
-    match params.how:
+    match how:
         case "exit-in-task":
             await asyncio.gather(leave())
         case "stop-loop":
@@ -383,9 +379,9 @@ async def async_trouble(params: Trouble, job: Job) -> None:
 
 
 @fleet.job(f"{SUBSYSTEM}.plan.v1")
-def plan(params: dict[str, Any], job: PlainJob) -> None:
+def plan(job: PlainJob, **params: Any) -> None:
     def enqueue() -> None:
-        job.enqueue([echo.new({"padding": "x" * params.get("bytes", 0)}, key=f"{job.key}/{n}") for n in range(params["jobs"])])
+        job.enqueue([echo.using(key=f"{job.key}/{n}").new(padding="x" * params.get("bytes", 0)) for n in range(params["jobs"])])
         note("enqueued")
         while not is_open():
             time.sleep(0.02)
@@ -400,8 +396,8 @@ def plan(params: dict[str, Any], job: PlainJob) -> None:
 
 
 @fleet.job(f"{SUBSYSTEM}.plan-async.v1")
-async def plan_async(params: dict[str, Any], job: Job) -> None:
-    await job.enqueue([echo.new({}, key=f"{job.key}/0")])
+async def plan_async(job: Job) -> None:
+    await job.enqueue([echo.using(key=f"{job.key}/0").new()])
     note("enqueued")
     while not is_open():
         await asyncio.sleep(0.02)

@@ -11,6 +11,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 from urllib.parse import urlsplit
 
 import psycopg
@@ -169,8 +170,8 @@ class Monitored:
         until(lambda: prometheus.series("gaia_dispatcher_leads == 1") and not prometheus.series("ALERTS"))
         return prometheus
 
-    def send(self, job_type: str, parameters: object, count: int = 1) -> None:
-        self.client.send([self.client.type(job_type).new(parameters, key=secrets.token_hex(8)) for _ in range(count)])
+    def send(self, job_type: str, parameters: dict[str, Any], count: int = 1) -> None:
+        self.client.send([self.client.type(job_type).using(key=secrets.token_hex(8)).new(**parameters) for _ in range(count)])
 
     def stop(self) -> None:
         # HAProxy, browsers and programs would survive if their parent were killed, so these processes stop in order.

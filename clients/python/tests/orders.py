@@ -39,7 +39,7 @@ def flaky(name: str, failures: int) -> str:
 
 
 @fleet.job(f"{SUBSYSTEM}.upload.v1", attempts=1)
-async def upload(params: Params, job: Job) -> None:
+async def upload(job: Job, **params: Any) -> None:
     try:
         await job.step("upload", flaky, "upload", params["failures"], attempts=3, backoff=QUICK)
     finally:
@@ -47,7 +47,7 @@ async def upload(params: Params, job: Job) -> None:
 
 
 @fleet.job(f"{SUBSYSTEM}.upload-plain.v1", attempts=1)
-def upload_plain(params: Params, job: PlainJob) -> None:
+def upload_plain(job: PlainJob, **params: Any) -> None:
     try:
         job.step("upload", flaky, "upload", params["failures"], attempts=3, backoff=QUICK)
     finally:
@@ -55,7 +55,7 @@ def upload_plain(params: Params, job: PlainJob) -> None:
 
 
 @fleet.job(f"{SUBSYSTEM}.bounce.v1")
-async def bounce(params: Params, job: Job) -> str | None:
+async def bounce(job: Job) -> str | None:
     code = None
     try:
         await job.step("mail", flaky, "mail", 9, attempts=1)
@@ -72,20 +72,20 @@ async def pack() -> None:
 
 
 @fleet.job(f"{SUBSYSTEM}.refund.v1")
-def refund(params: Params, job: PlainJob) -> None:
+def refund(job: PlainJob, **params: Any) -> None:
     note(f"undo {params['of']}")
 
 
 def undo_of(params: Params) -> Callable[[str], object] | Undo[str]:
     match params.get("undo"):
         case "call":
-            return Undo.call(refund, lambda result: {"of": result})
+            return Undo.call(lambda result: refund.new(of=result))
         case "flaky":
             return Undo(lambda result: flaky(f"undo {result}", params["failures"]), attempts=2, backoff=QUICK)
     return undo
 
 
-async def buy(params: Params, job: Job) -> None:
+async def buy(job: Job, **params: Any) -> None:
     await job.step_at_most_once("charge", effect, "charge", undo=undo_of(params))
     await job.step("reserve", effect, "reserve", undo=undo)
     await job.step("pack", pack)
@@ -100,7 +100,7 @@ strict_order = fleet.job(f"{SUBSYSTEM}.strict-order.v1", undo_on_failure=True)(b
 
 
 @fleet.job(f"{SUBSYSTEM}.order-plain.v1")
-def order_plain(params: Params, job: PlainJob) -> None:
+def order_plain(job: PlainJob, **params: Any) -> None:
     job.step_at_most_once("charge", effect, "charge", undo=undo_of(params))
     job.step("reserve", effect, "reserve", undo=undo)
     job.step("pack", effect, "pack")
@@ -109,7 +109,7 @@ def order_plain(params: Params, job: PlainJob) -> None:
 
 
 @fleet.job(f"{SUBSYSTEM}.regret.v1")
-def regret(params: Params, job: PlainJob) -> None:
+def regret(job: PlainJob, **params: Any) -> None:
     job.step_at_most_once("charge", effect, "charge", undo=undo)
     if params["where"] == "step":
         job.step("pack", fleet.handle(job.id).cancel)
@@ -130,7 +130,7 @@ def slow_charge(params: Params, job: JobFacts) -> str:
 
 
 @fleet.job(f"{SUBSYSTEM}.slow.v1")
-async def slow(params: Params, job: Job) -> None:
+async def slow(job: Job, **params: Any) -> None:
     async def charge() -> str:
         return await asyncio.to_thread(slow_charge, params, job)
 
@@ -140,43 +140,45 @@ async def slow(params: Params, job: Job) -> None:
 
 
 @fleet.job(f"{SUBSYSTEM}.slow-plain.v1")
-def slow_plain(params: Params, job: PlainJob) -> None:
+def slow_plain(job: PlainJob, **params: Any) -> None:
     job._attempt.step_grace_seconds = params["grace"]
     (job.step_at_most_once if params.get("once") else job.step)("charge", slow_charge, params, job, undo=undo)
     job.step("ship", effect, "ship")
 
 
 @fleet.job(f"{SUBSYSTEM}.flight.v1")
-def flight(params: Params, job: PlainJob) -> str:
+def flight(job: PlainJob) -> str:
     raise Failure("sold out", kind="permanent")
 
 
 @fleet.job(f"{SUBSYSTEM}.hotel.v1")
-def hotel(params: Params, job: PlainJob) -> str:
+def hotel(job: PlainJob) -> str:
     job.sleep("queue", DAY)
     return job.step("book", effect, "hotel")
 
 
 @fleet.job(f"{SUBSYSTEM}.trip.v1")
-async def trip(params: Params, job: Job) -> None:
+async def trip(job: Job) -> None:
     try:
-        await job.all("book", job.call("hotel", hotel, {}, key=f"{job.key}/hotel"), job.call("flight", flight, {}))
+        await job.all("book", job.call("hotel", hotel.using(key=f"{job.key}/hotel").new()), job.call("flight", flight.new()))
     except CallFailed:
         await job.step("refund", effect, "refund")
         await job.sleep("pause", timedelta(milliseconds=10))
 
 
 @fleet.job(f"{SUBSYSTEM}.trip-plain.v1")
-def trip_plain(params: Params, job: PlainJob) -> None:
+def trip_plain(job: PlainJob) -> None:
     try:
-        job.all("book", lambda: job.call("hotel", hotel, {}, key=f"{job.key}/hotel"), lambda: job.call("flight", flight, {}))
+        job.all(
+            "book", lambda: job.call("hotel", hotel.using(key=f"{job.key}/hotel").new()), lambda: job.call("flight", flight.new())
+        )
     except CallFailed:
         job.step("refund", effect, "refund")
         job.sleep("pause", timedelta(milliseconds=10))
 
 
 @fleet.job(f"{SUBSYSTEM}.ask.v1")
-async def ask(params: Params, job: Job) -> Any:
+async def ask(job: Job, **params: Any) -> Any:
     async def request() -> None:
         await asyncio.sleep(0.05)
         await job.step("request", effect, "request")
@@ -192,7 +194,7 @@ async def ask(params: Params, job: Job) -> Any:
 
 
 @fleet.job(f"{SUBSYSTEM}.race.v1")
-async def race(params: Params, job: Job) -> Any:
+async def race(job: Job, **params: Any) -> Any:
     async def late() -> str:
         await job.sleep("late", timedelta(milliseconds=params["ms"]))
         return await job.step("remind", effect, "remind")
@@ -203,7 +205,7 @@ async def race(params: Params, job: Job) -> Any:
 
 
 @fleet.job(f"{SUBSYSTEM}.race-plain.v1")
-def race_plain(params: Params, job: PlainJob) -> Any:
+def race_plain(job: PlainJob, **params: Any) -> Any:
     def late() -> str:
         job.sleep("late", timedelta(milliseconds=params["ms"]))
         return job.step("remind", effect, "remind")
@@ -214,7 +216,7 @@ def race_plain(params: Params, job: PlainJob) -> Any:
 
 
 @fleet.job(f"{SUBSYSTEM}.deployed.v1")
-async def deployed(params: Params, job: Job) -> None:
+async def deployed(job: Job, **params: Any) -> None:
     change = params["change"] if is_open("deployed") else None
     if change in ("inserted", "inserted-silently"):
         await job.step("check", effect, "check", inserted=change == "inserted")
@@ -238,12 +240,12 @@ def bank(job: JobFacts, answer: str) -> None:
 
 
 @fleet.job(f"{SUBSYSTEM}.keys.v1")
-def keys(params: Params, job: PlainJob) -> None:
+def keys(job: PlainJob, **params: Any) -> None:
     job.step("charge", partial(bank, job, answer=params["answer"]), attempts=1)
 
 
 @fleet.job(f"{SUBSYSTEM}.nap.v1")
-async def nap(params: Params, job: Job) -> None:
+async def nap(job: Job) -> None:
     with suppress(StepError):
         async with job.lock(f"{SUBSYSTEM}/ledger"):
             await job.sleep("nap", DAY)
@@ -251,7 +253,7 @@ async def nap(params: Params, job: Job) -> None:
 
 
 @fleet.job(f"{SUBSYSTEM}.impatient.v1")
-async def impatient(params: Params, job: Job) -> None:
+async def impatient(job: Job) -> None:
     async def quote() -> None:
         limit.reschedule(0)
         await asyncio.Event().wait()
@@ -265,7 +267,7 @@ async def impatient(params: Params, job: Job) -> None:
 
 
 @fleet.job(f"{SUBSYSTEM}.slow-undo.v1")
-async def slow_undo(params: Params, job: Job) -> None:
+async def slow_undo(job: Job, **params: Any) -> None:
     async def refund(result: str) -> None:
         await pack()
         undo(result)

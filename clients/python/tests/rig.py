@@ -191,8 +191,8 @@ class Rig:
         until(lambda: " is worker " in self.processes.log(process) or process.poll() is not None)
         return process
 
-    def send(self, name: str, parameters: object = None, key: str = "k", **options: Any) -> Handle[Any]:
-        return self.fleet.type(f"{self.subsystem}.{name}.v1").send({} if parameters is None else parameters, key=key, **options)
+    def send(self, name: str, parameters: dict[str, Any] | None = None, key: str = "k", **options: Any) -> Handle[Any]:
+        return self.fleet.type(f"{self.subsystem}.{name}.v1").using(key=key, **options).send(**parameters or {})
 
     def events(self) -> list[str]:
         return (self.folder / "events").read_text().splitlines()

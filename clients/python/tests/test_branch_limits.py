@@ -45,7 +45,7 @@ class Ledger:
 
 
 def fan_out(is_async: bool, count: int, form: str, done: list[int]) -> Callable[..., Any]:
-    async def handler(params: dict[str, Any], job: Job) -> None:
+    async def handler(job: Job) -> None:
         async def branch(number: int) -> None:
             await asyncio.sleep(number / 10_000)
             if form == "nested":
@@ -55,7 +55,7 @@ def fan_out(is_async: bool, count: int, form: str, done: list[int]) -> Callable[
 
         await job.all("all", *map(branch, range(count)))
 
-    def plain(params: dict[str, Any], job: PlainJob) -> None:
+    def plain(job: PlainJob) -> None:
         def branch(number: int) -> None:
             if form == "nested":
                 job.first(f"race-{number}", lambda: job.signal(f"a-{number}"), lambda: job.signal(f"b-{number}"))
@@ -98,7 +98,7 @@ def test_many_branches_with_groups_of_their_own_need_few_threads(is_async: bool,
 
 
 def test_a_plain_handler_cannot_race_more_waits_than_it_has_threads() -> None:
-    def handler(params: dict[str, Any], job: PlainJob) -> None:
+    def handler(job: PlainJob) -> None:
         job.first("race", *(partial(job.signal, f"s-{number}") for number in range(runtimes.WAITING_THREADS_MAX + 1)))
 
     assert "make the handler async" in Ledger(handler).run().members["message"]
@@ -116,7 +116,7 @@ def test_steps_that_wait_for_a_thread_do_not_begin_after_a_stop(how: str, why: s
         if number == 0:
             ledger.attempt.stop("cancelled")
 
-    async def handler(params: dict[str, Any], job: Job) -> None:
+    async def handler(job: Job) -> None:
         await job.all("all", *(getattr(job, how)(f"charge-{number}", body, number) for number in range(1000)))
 
     ledger = Ledger(handler)
@@ -125,7 +125,7 @@ def test_steps_that_wait_for_a_thread_do_not_begin_after_a_stop(how: str, why: s
 
 
 def test_the_log_says_why_a_replay_does_not_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def handler(params: dict[str, Any], job: Job) -> None:
+    async def handler(job: Job) -> None:
         room = asyncio.Semaphore(1)
 
         def warn(text: str, *_: object) -> None:
@@ -147,10 +147,10 @@ def test_the_log_says_why_a_replay_does_not_go_on(monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_job_without_steps_does_not_pay_for_them() -> None:
-    async def handler(params: dict[str, Any], job: Job) -> None:
+    async def handler(job: Job) -> None:
         await asyncio.create_task(asyncio.sleep(0))
 
-    def plain(params: dict[str, Any], job: PlainJob) -> None:
+    def plain(job: PlainJob) -> None:
         job.check()
 
     for ledger in (Ledger(handler), Ledger(plain)):

@@ -86,11 +86,11 @@ def test_another_worker_exports_and_uploads_with_a_saved_sign_in(rig: Credential
 def test_saving_and_using_a_sign_in_need_a_grant_each(rig: CredentialRig) -> None:
     grants = ["enqueue:browser", "credential:password", "credential:admin", "credential:use-sign-in/admin"]
     fleet = Fleet(rig.servers.url, rig.servers.gaia("token", "add", "user", *(f"--grant={grant}" for grant in grants)).strip())
-    fleet.type(VISIT).send({"url": rig.django, "page": {"sign_in": "admin"}}, key="allowed")
+    fleet.type(VISIT).using(key="allowed").send(url=rig.django, page={"sign_in": "admin"})
     with pytest.raises(FleetError, match="credential:use-sign-in/other"):
-        fleet.type(VISIT).send({"url": rig.django, "page": {"sign_in": "other"}}, key="other")
+        fleet.type(VISIT).using(key="other").send(url=rig.django, page={"sign_in": "other"})
     with pytest.raises(FleetError, match="credential:save-sign-in/admin"):
-        fleet.type(SCRIPT).send(sign_in(rig), key="save")
+        fleet.type(SCRIPT).using(key="save").send(**sign_in(rig))
 
 
 @pytest.mark.long

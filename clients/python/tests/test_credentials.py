@@ -43,8 +43,8 @@ def test_data_with_the_letters_of_a_secret_is_not_changed(rig: CredentialRig) ->
     rig.output(API, url=url, response="file", file="data:call", credentials=["token"])
     assert [rig.file(name) for name in ("none", "used", "call")] == [text.encode()] * 3
     # These jobs have not used the secret, so the fleet does not look for it.
-    assert rig.fleet.type(API).send({"url": url, "credentials": ["key"]}, key="other").result()["body"] == text
-    page = rig.fleet.type(VISIT).send({"url": url, "want": ["text"], "screenshot": {}}, key="none").result()
+    assert rig.fleet.type(API).using(key="other").send(url=url, credentials=["key"]).result()["body"] == text
+    page = rig.fleet.type(VISIT).using(key="none").send(url=url, want=["text"], screenshot={}).result()
     assert page["text"]["text"] == text and "screenshot" in page and "withheld" not in page
 
 

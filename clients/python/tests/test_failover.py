@@ -60,7 +60,7 @@ def test_a_success_does_not_count_if_its_worker_leaves_the_children_lost(own: Ri
     client, claims = Client(own.servers.url, own.servers.token), []
     for subsystem in own.subsystem, "once":
         worker = Worker(client, subsystem)
-        handle = own.fleet.type(f"{subsystem}.a.v1").send({}, key="k")
+        handle = own.fleet.type(f"{subsystem}.a.v1").using(key="k").send()
         children = [{"type": f"{own.subsystem}.b.v1", "key": f"k/{subsystem}", "payload": {}}]
         job = worker.claim()
         server = {"enqueued_on": worker.ask("enqueue", job, jobs=children).json["enqueued_on"]}

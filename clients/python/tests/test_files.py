@@ -99,7 +99,7 @@ def test_the_commands_copy_files_and_pipes(site: Rig, path: str, tmp_path: Path,
     (file := tmp_path / name).write_bytes(LARGE)
     digest = hashlib.sha256(LARGE).hexdigest()
     assert digest.encode() in run("put", "--json", "--new", name, f"{folder}/")
-    job = site.fleet.type("file.hash.v1").send({"path": path}, key=secrets.token_hex(6))
+    job = site.fleet.type("file.hash.v1").using(key=secrets.token_hex(6)).send(path=path)
     assert ended(job)[0] == "succeeded" and digest in record(job)["output"].values()
 
     file.write_bytes(b"old")

@@ -41,7 +41,7 @@ async def as_a_worker(handler: Callable[..., Any]) -> Outcome:
 def test_async_jobs_use_no_more_threads_than_run_at_once() -> None:
     used: set[threading.Thread] = set()
 
-    async def handler(params: dict[str, int], job: Job) -> None:
+    async def handler(job: Job) -> None:
         await job.step("count", lambda: used.add(threading.current_thread()))
 
     async def slot() -> None:
@@ -62,10 +62,10 @@ def test_a_job_whose_threads_all_block_does_not_hold_up_another() -> None:
         begun.release()
         assert gate.wait(PATIENCE)
 
-    async def greedy(params: dict[str, int], job: Job) -> None:
+    async def greedy(job: Job) -> None:
         await asyncio.gather(*(job.step(str(number), block) for number in range(THREADS_PER_JOB + 5)))
 
-    async def modest(params: dict[str, int], job: Job) -> None:
+    async def modest(job: Job) -> None:
         await asyncio.to_thread(lambda: [begun.acquire(timeout=PATIENCE) for _ in range(THREADS_PER_JOB)])
         await job.step("other", int)
         assert not begun.acquire(blocking=False)
@@ -77,7 +77,7 @@ def test_a_job_whose_threads_all_block_does_not_hold_up_another() -> None:
     assert asyncio.run(main()) == ["complete", "complete"]
 
 
-def misbehave(params: dict[str, str], job: PlainJob) -> int:
+def misbehave(job: PlainJob, **params: str) -> int:
     match params["how"]:
         case "output":
             return params["how"]  # type: ignore[return-value]
@@ -115,7 +115,7 @@ def test_only_the_end_of_a_job_is_logged_as_an_error(
     fleet = Fleet()
     fleet.job("shop.test.v1", attempts=2, **options)(misbehave)
     with caplog.at_level(logging.WARNING):
-        result = testing.run(fleet.type("shop.test.v1"), {"how": how})
+        result = testing.run(fleet.type("shop.test.v1").new(how=how))
     assert [record.levelname for record in caplog.records] == levels
     assert all(record.exc_info for record in caplog.records)
     end = "has succeeded, but its output cannot be stored" if how == "output" else f"is {result.state}"
@@ -156,30 +156,30 @@ def test_keywords_are_options_of_the_step_and_a_partial_has_those_of_the_body() 
     def label(name: str, attempts: int = 0, body: str = "none") -> str:
         return f"{name} {attempts} {body}"
 
-    def plain(params: dict[str, int], job: PlainJob) -> list[str]:
+    def plain(job: PlainJob) -> list[str]:
         return [job.step("a", label, "n", attempts=3), job.step_at_most_once("b", partial(label, attempts=7, body="b"), "n")]
 
-    async def other(params: dict[str, int], job: Job) -> list[str]:
+    async def other(job: Job) -> list[str]:
         first = await job.step("a", label, "n", attempts=3)
         return [first, await job.step_at_most_once("b", partial(label, attempts=7, body="b"), "n")]
 
-    def wrong(params: dict[str, int], job: PlainJob) -> str:
+    def wrong(job: PlainJob) -> str:
         return job.step("a", label, "n", cents=7)  # type: ignore[call-arg]
 
-    assert testing.run(Fleet().job("shop.test.v1")(plain), {}).output == ["n 0 none", "n 7 b"]
-    assert testing.run(Fleet().job("shop.test.v1")(other), {}).output == ["n 0 none", "n 7 b"]
-    assert "functools.partial(body, cents=...)" in str(testing.run(Fleet().job("shop.test.v1")(wrong), {}).error)
+    assert testing.run(Fleet().job("shop.test.v1")(plain).new()).output == ["n 0 none", "n 7 b"]
+    assert testing.run(Fleet().job("shop.test.v1")(other).new()).output == ["n 0 none", "n 7 b"]
+    assert "functools.partial(body, cents=...)" in str(testing.run(Fleet().job("shop.test.v1")(wrong).new()).error)
 
 
 def test_a_step_needs_only_the_return_annotation_of_its_body() -> None:
     def first(rows: "OnlyForMypy") -> "list[Order]":  # type: ignore[name-defined]  # noqa: F821
         return [Order(rows[0])]
 
-    def handler(params: dict[str, int], job: PlainJob) -> int:
+    def handler(job: PlainJob) -> int:
         job.progress(0.5, "half")
         return job.step("first", first, [7])[0].id
 
-    result = testing.run(Fleet().job("shop.test.v1")(handler), {})
+    result = testing.run(Fleet().job("shop.test.v1")(handler).new())
     assert (result.output, result.progress) == (7, {"fraction": 0.5, "note": "half"})
 
 
@@ -204,21 +204,21 @@ async def mistakes_that_mypy_must_find(job: Job, plain: PlainJob) -> None:
     await job.step_at_most_once("a", charge, cents=7)  # type: ignore[call-overload]
     assert_type(await job.step("a", charge_async, 7, undo=charge, attempts=5), int)
     assert_type(await job.step("a", charge_async, 7, undo=Undo(charge_async, attempts=2)), int)
-    assert_type(await job.step("a", charge, 7, undo=Undo.call(handlers.order, lambda cents: Order(cents))), int)
+    assert_type(await job.step("a", charge, 7, undo=Undo.call(lambda cents: handlers.order.new(cents))), int)
     assert_type(await job.all("a", job.step("b", charge, 7), lambda: job.sleep("c", timedelta(1))), tuple[int, None])
-    assert_type(plain.first("a", lambda: plain.call("b", handlers.order, Order(1)), lambda: 7), handlers.Receipt | int)
-    await handlers.order("no order", job)  # type: ignore[arg-type]
-    await handlers.order(params=Order(1), job=job)
+    assert_type(plain.first("a", lambda: plain.call("b", handlers.order.new(1)), lambda: 7), handlers.Receipt | int)
+    await handlers.order(job, "no order")  # type: ignore[arg-type]
+    await handlers.order(id=1, job=job)
     await handlers.order(order=Order(1), job=job)  # type: ignore[call-arg]
 
 
 def test_a_job_is_still_a_function() -> None:
-    async def double(params: Order, job: Job) -> int:
+    async def double(job: Job, params: Order) -> int:
         """Doubles."""
         return params.id * 2
 
     function: Any = Fleet().job("shop.double.v1")(double)
-    assert asyncio.run(function(Order(2), job=mock.Mock())) == 4
+    assert asyncio.run(function(mock.Mock(), params=Order(2))) == 4
     assert (function.__name__, function.__doc__, inspect.signature(function)) == ("double", "Doubles.", inspect.signature(double))
     assert inspect.iscoroutinefunction(function) and not inspect.iscoroutinefunction(handlers.ship)
     assert pickle.loads(pickle.dumps(handlers.ship)) is handlers.ship
@@ -226,16 +226,16 @@ def test_a_job_is_still_a_function() -> None:
 
 def test_a_job_and_its_methods_can_be_patched() -> None:
     with mock.patch.object(handlers.order, "send", autospec=True) as send:
-        handlers.order.send(Order(1), key="k")
-    send.assert_called_once_with(Order(1), key="k")
+        handlers.order.send(1)
+    send.assert_called_once_with(1)
     for autospec in (None, True):
         with mock.patch("handlers.order", autospec=autospec) as order:
-            asyncio.run(handlers.order(Order(1), mock.Mock()))
+            asyncio.run(handlers.order(mock.Mock(), 1))
         order.assert_awaited_once()
     with mock.patch("handlers.ship", autospec=True) as ship:
-        ship(1, 2)
-        asyncio.run(ship.send_async(1, key="k"))
-        for function in (ship, ship.send):
+        ship(1, 2, 3)
+        asyncio.run(ship.send_async(1))
+        for function in (ship, ship.using):
             with pytest.raises(TypeError):
                 function(1)
 
@@ -244,17 +244,17 @@ def test_a_declared_priority_applies_to_every_way_of_sending_unless_it_has_its_o
     fleet = Fleet()
 
     @fleet.job("shop.mail.v1", priority=7, schedule=Schedule("@daily"))
-    def mail(params: dict[str, int], job: PlainJob) -> None:
-        job.enqueue([mail.new({}, key="child")])
+    def mail(job: PlainJob) -> None:
+        job.enqueue([mail.using(key="child").new()])
 
     with testing.recording(fleet) as sent:
-        mail.send({}, key="own", priority=0)
+        mail.using(key="own", priority=0).send()
         with sqlalchemy.create_engine("sqlite://").begin() as connection:
-            mail.send({}, key="sql", transaction=connection)
-        asyncio.run(mail.send_async({}, key="async"))
-        fleet.send([mail.new({}, key="batch")])
-        mail.schedule({}, name="hourly", every="@hourly")
-    jobs = sent + fleet._schedule_documents() + testing.run(mail, {}).enqueued
+            mail.using(key="sql", transaction=connection).send()
+        asyncio.run(mail.using(key="async").send_async())
+        fleet.send([mail.using(key="batch").new()])
+        fleet.schedule(mail.new(), name="hourly", every="@hourly")
+    jobs = sent + fleet._schedule_documents() + testing.run(mail.new()).enqueued
     assert [job["key"] for job in jobs] == ["own", "sql", "async", "batch", "hourly", "shop.mail", "child"]
     assert [job["priority"] for job in jobs] == [0] + [7] * 6
     with pytest.raises(ValueError, match="two types"):
@@ -268,7 +268,7 @@ from gaia_fleet import Undo, Fleet, PlainJob
 fleet = Fleet()
 
 @fleet.job(os.environ["TEST_SUBSYSTEM"] + ".fail.v1", backoff="fixed 10h")
-def fail(params: dict[str, int], job: PlainJob) -> None:
+def fail(job: PlainJob) -> None:
     raise KeyError
 """
 
@@ -291,7 +291,7 @@ from gaia_fleet import Undo, Fleet, PlainJob, Schedule
 fleet = Fleet()
 
 @fleet.job(os.environ["TEST_SUBSYSTEM"] + ".report.v1", priority=3, schedule=Schedule("@yearly", {"pages": 2}))
-def report(params: dict[str, int], job: PlainJob) -> int:
+def report(job: PlainJob, **params: int) -> int:
     return params["pages"]
 """
 
@@ -328,14 +328,13 @@ def test_a_worker_whose_schedule_is_refused_names_the_grants_and_leaves(rig: Rig
         assert f"operate and enqueue:{rig.subsystem}.report.v1" in rig.processes.log(worker)
 
 
-def test_a_declaration_needs_a_name_and_valid_attempts() -> None:
+def test_a_declaration_needs_valid_attempts_and_a_foreign_type_needs_a_name() -> None:
     mistake: Any = as_a_worker
-    for declare in (Fleet().job, Fleet().type):
-        with pytest.raises(TypeError, match="give the name"):
-            declare(mistake)
+    with pytest.raises(TypeError, match="give the name"):
+        Fleet().type(mistake)
     for attempts in (0, 1001, True):
         with pytest.raises(ValueError, match=r"attempts of shop\.mail\.v1"):
-            Fleet().job("shop.mail.v1", attempts=attempts)
+            Fleet().job("shop.mail.v1", attempts=attempts)(lambda: None)
 
 
 @pytest.mark.long
@@ -356,22 +355,22 @@ def test_the_runner_uses_the_thread_and_the_loop_of_its_caller(monkeypatch: pyte
     fleet, loops = Fleet(), []
 
     @fleet.job("shop.child.v1")
-    def child(params: dict[str, int], job: PlainJob) -> int:
+    def child(job: PlainJob) -> int:
         return threading.get_ident()
 
     @fleet.job("shop.parent.v1")
-    async def parent(params: dict[str, int], job: Job) -> list[int]:
+    async def parent(job: Job) -> list[int]:
         loops.append(asyncio.get_running_loop())
-        return [threading.get_ident(), await job.step("body", threading.get_ident), await job.call("child", child, {})]
+        return [threading.get_ident(), await job.step("body", threading.get_ident), await job.call("child", child.new())]
 
     async def main() -> None:
-        assert (await testing.run_async(parent, {})).output == [threading.get_ident()] * 3
+        assert (await testing.run_async(parent.new())).output == [threading.get_ident()] * 3
         assert set(loops) == {asyncio.get_running_loop()}
         with pytest.raises(RuntimeError, match="run_async"):
-            testing.run(parent, {})
+            testing.run(parent.new())
 
     asyncio.run(main())
-    assert testing.run(parent, {}).output == [threading.get_ident()] * 3
+    assert testing.run(parent.new()).output == [threading.get_ident()] * 3
 
 
 def test_a_cancelled_runner_stops_its_handler() -> None:
@@ -380,7 +379,7 @@ def test_a_cancelled_runner_stops_its_handler() -> None:
     async def main() -> None:
         has_ended = asyncio.Event()
 
-        async def handler(params: dict[str, int], job: Job) -> None:
+        async def handler(job: Job) -> None:
             try:
                 task.cancel()
                 await asyncio.Event().wait()
@@ -388,7 +387,7 @@ def test_a_cancelled_runner_stops_its_handler() -> None:
                 events.append("end")
                 has_ended.set()
 
-        task = asyncio.create_task(testing.run_async(Fleet().job("shop.test.v1")(handler), {}))
+        task = asyncio.create_task(testing.run_async(Fleet().job("shop.test.v1")(handler).new()))
         await asyncio.gather(task, has_ended.wait(), return_exceptions=True)
         assert task.cancelled()
 
@@ -408,27 +407,27 @@ def count() -> int:
     return ContentType.objects.filter(app_label="mine").count()
 
 @fleet.job("shop.child.v1")
-def child(params: dict, job: PlainJob) -> int:
+def child(job: PlainJob) -> int:
     return count()
 
 @fleet.job("shop.parent.v1")
-async def parent(params: dict, job: Job) -> list[int]:
+async def parent(job: Job) -> list[int]:
     own = await ContentType.objects.filter(app_label="mine").acount()
-    return [own, await job.step("count", count), await job.call("child", child, {})]
+    return [own, await job.step("count", count), await job.call("child", child.new())]
 
 @pytest.mark.django_db
 def test_plain():
     ContentType.objects.create(app_label="mine", model="row")
-    assert (testing.run(child, {}).output, testing.run(parent, {}).output) == (1, [1, 1, 1])
+    assert (testing.run(child.new()).output, testing.run(parent.new()).output) == (1, [1, 1, 1])
 
 @pytest.mark.parametrize("_", [pytest.param(one, marks=pytest.mark.django_db(transaction=one)) for one in (False, True)])
 def test_recording(_):
     with testing.recording(fleet) as sent:
         for outer in ("kept", "dropped"):
             with transaction.atomic():
-                child.send({}, key=outer, transaction=connection)
+                child.using(key=outer, transaction=connection).send()
                 with transaction.atomic():
-                    child.send({}, key="inner", transaction=connection)
+                    child.using(key="inner", transaction=connection).send()
                     transaction.set_rollback(True)
                 transaction.set_rollback(outer == "dropped")
     assert [job["key"] for job in sent] == ["kept"]
@@ -436,7 +435,7 @@ def test_recording(_):
 class TestAsync(django.test.TestCase):
     async def test_async(self):
         await ContentType.objects.acreate(app_label="mine", model="row")
-        assert (await testing.run_async(parent, {})).output == [1, 1, 1]
+        assert (await testing.run_async(parent.new())).output == [1, 1, 1]
 """
 
 

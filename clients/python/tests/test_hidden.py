@@ -178,7 +178,7 @@ def test_a_user_acts_only_for_that_user_with_every_grant(rig: Rig, scene: Scene)
 def test_a_key_cannot_take_the_commands_that_name_another_job(rig: Rig) -> None:
     rig.gaia("subsystem", "add", other := f"{rig.subsystem}o", "--pull")
     real = rig.send("a", delay=timedelta(hours=1))
-    impostor = rig.fleet.type(f"{other}.a.v1").send({}, key=real.id, delay=timedelta(hours=1))
+    impostor = rig.fleet.type(f"{other}.a.v1").using(key=real.id, delay=timedelta(hours=1)).send()
     rig.gaia("job", "cancel", real.id)
     assert [record(job)["state"] for job in (real, impostor)] == ["cancelled", "scheduled"]
 

@@ -48,18 +48,18 @@ class Noting(Hooks):
     def step(self, job: JobFacts, name: str) -> Scope:
         return self.note(name)
 
-    def send(self, new_job: NewJob) -> Scope:
+    def send(self, new_job: NewJob[Any]) -> Scope:
         return self.note(new_job.id.partition("/")[2])
 
 
 def test_hooks_nest_in_their_order_and_skip_recorded_steps() -> None:
     events: list[str] = []
 
-    def handler(params: dict[str, int], job: PlainJob) -> None:
+    def handler(job: PlainJob) -> None:
         job.step("one", events.append, "body")
 
     fleet = Fleet(hooks=[Noting(events, "a:"), Noting(events, "b:")])
-    testing.run(fleet.job("shop.test.v1")(handler), {}, crash_after_each_step=True)
+    testing.run(fleet.job("shop.test.v1")(handler).new(), crash_after_each_step=True)
     assert " ".join(events) == "<a:job <b:job <a:one <b:one body b:one> a:one> b:job> a:job> <a:job <b:job b:job> a:job>"
 
 
@@ -69,31 +69,31 @@ def test_the_hooks_of_an_async_handler_run_in_the_thread_of_the_code_inside() ->
     async def thread() -> int:
         return threading.get_ident()
 
-    async def handler(params: dict[str, int], job: Job) -> dict[str, int]:
+    async def handler(job: Job) -> dict[str, int]:
         plain, other = await job.step("plain", threading.get_ident), await job.step("async", thread)
         return {"job": await thread(), "plain": plain, "async": other}
 
-    assert testing.run(fleet.job("shop.test.v1")(handler), {}).output == hook.threads
+    assert testing.run(fleet.job("shop.test.v1")(handler).new()).output == hook.threads
 
 
 def test_every_way_of_sending_passes_the_hooks_once(rig: Rig) -> None:
     events: list[str] = []
     fleet = Fleet(rig.servers.url, rig.servers.token, hooks=[Noting(events)])
     other = fleet.type(f"{rig.subsystem}.echo.v1")
-    other.send({}, key="plain")
-    asyncio.run(other.send_async({}, key="async"))
+    other.using(key="plain").send()
+    asyncio.run(other.using(key="async").send_async())
     with rig.servers.connection.transaction():
-        other.send({}, key="sql", transaction=rig.servers.connection)
-    fleet.send([other.new({}, key="1"), other.new({}, key="2")])
-    other.schedule({}, name="yearly", every="@yearly")
+        other.using(key="sql", transaction=rig.servers.connection).send()
+    fleet.send([other.using(key="1").new(), other.using(key="2").new()])
+    fleet.schedule(other.new(), name="yearly", every="@yearly")
     assert " ".join(events) == "<plain plain> <async async> <sql sql> <1 <2 2> 1> <yearly yearly>"
 
-    def handler(params: dict[str, int], job: PlainJob) -> None:
-        job.enqueue([other.new({}, key="child")])
-        job.call("ask", other, {})
+    def handler(job: PlainJob) -> None:
+        job.enqueue([other.using(key="child").new()])
+        job.call("ask", other.new())
 
     events.clear()
-    testing.run(fleet.job("shop.test.v1")(handler), {}, calls={"ask": 1})
+    testing.run(fleet.job("shop.test.v1")(handler).new(), calls={"ask": 1})
     # The call ends the first attempt, and the second finds its result.
     assert " ".join(events) == "<job <child child> <call/shop/test/ask call/shop/test/ask> job> <job <child child> job>"
 
@@ -140,10 +140,10 @@ def test_no_hook_repeats_an_effect_or_hides_an_error(
         if error:
             raise error
 
-    def handler(params: dict[str, int], job: PlainJob) -> None:
+    def handler(job: PlainJob) -> None:
         return pay() if place == "job" else job.step_at_most_once("pay", pay)
 
-    result = testing.run(Fleet(hooks=[Bad()]).job("shop.test.v1", repeatable=place == "step")(handler), {})
+    result = testing.run(Fleet(hooks=[Bad()]).job("shop.test.v1", repeatable=place == "step")(handler).new())
     assert (result.state, len(effects)) == (state, runs)
 
 

@@ -31,12 +31,12 @@ def test_an_order_is_charged_once_waits_for_its_signal_and_calls_a_child(rig: Ri
 def test_async_code_sends_jobs_while_many_of_its_tasks_wait_for_results(rig: Rig) -> None:
     async def main() -> None:
         plain, echo = (rig.fleet.type(f"{rig.subsystem}.{name}.v1") for name in ("plain", "echo"))
-        slow = await plain.send_async({"how": "checks"}, key="slow")
+        slow = await plain.using(key="slow").send_async(how="checks")
         # These are more than the threads of `asyncio.to_thread`.
         cancelled, *waits = (asyncio.create_task(slow.result_async(PATIENCE)) for _ in range(40))
-        assert await (await echo.send_async({"n": 1}, key="k", priority=1)).result_async() == {"n": 1}
+        assert await (await echo.using(key="k", priority=1).send_async(n=1)).result_async() == {"n": 1}
         with pytest.raises(FleetError, match="key_conflict"):
-            await echo.send_async({"n": 2}, key="k")
+            await echo.using(key="k").send_async(n=2)
         with pytest.raises(TimeoutError, match="it goes on"):
             await slow.result_async(timeout=0)
         assert cancelled.cancel() and not any(wait.done() for wait in waits)
@@ -62,9 +62,9 @@ def test_a_refused_job_raises_an_error(rig: Rig) -> None:
         rig.send("echo", {"n": 2})
     echo = rig.fleet.type(f"{rig.subsystem}.echo.v1")
     with pytest.raises(FleetError, match="1 of 2 jobs"):
-        rig.fleet.send([echo.new({}, key="new"), echo.new({"n": 2}, key="k")])
+        rig.fleet.send([echo.using(key="new").new(), echo.using(key="k").new(n=2)])
     with pytest.raises(FleetError, match="invalid_job"):
-        echo.schedule({}, name="late", every="@daily", delay=timedelta(seconds=1))
+        rig.fleet.schedule(echo.using(delay=timedelta(seconds=1)).new(), name="late", every="@daily")
     with pytest.raises(FleetError, match="no_answer"):
         Fleet(f"http://127.0.0.1:{free_port()}", "token", retry_for=timedelta(0)).handle("a/b").result()
 
@@ -133,7 +133,7 @@ def test_a_pause_that_a_handler_asks_for_uses_no_attempt(rig: Rig, how: str) -> 
 @pytest.mark.long
 def test_a_batch_runs_each_job_once_although_some_outputs_are_too_large(rig: Rig) -> None:
     echo, sizes = rig.fleet.type(f"{rig.subsystem}.echo.v1"), {100: 2_000_000, 200: 10_000_000}
-    jobs = rig.fleet.send([echo.new({"bytes": sizes.get(number, 1)}, key=str(number)) for number in range(300)])
+    jobs = rig.fleet.send([echo.using(key=str(number)).new(bytes=sizes.get(number, 1)) for number in range(300)])
     rig.worker("--slots", "100")
     for number, job in enumerate(jobs):
         assert ended(job) == ("succeeded", 1, ["output.unstorable"] if number in sizes else [])

@@ -39,7 +39,7 @@ def declare(handler: Any) -> Any:
 @pytest.mark.parametrize("upload", [orders.upload, orders.upload_plain])
 @pytest.mark.parametrize(("failures", "ending"), [(1, ("succeeded", None)), (3, ("discarded", "unavailable"))])
 def test_finally_runs_only_when_the_step_has_ended(events: Events, upload: Any, failures: int, ending: object) -> None:
-    assert end(testing.run(upload, {"failures": failures})) == ending
+    assert end(testing.run(upload.new(failures=failures))) == ending
     assert events() == ["upload"] * min(failures + 1, 3) + ["release"]
 
 
@@ -57,17 +57,17 @@ def test_finally_runs_only_when_the_step_has_ended(events: Events, upload: Any, 
 def test_a_cancelled_order_is_undone(
     events: Events, order: Any, moment: Any, expected: list[str], how: str, crashes: bool
 ) -> None:
-    result = testing.run(order, {"undo": how}, crash_after_each_step=crashes, **moment)
+    result = testing.run(order.new(undo=how), crash_after_each_step=crashes, **moment)
     assert (end(result), events()) == (("cancelled", "cancelled"), expected)
     assert result.undone == [event.removeprefix("undo ") for event in expected if event.startswith("undo ")]
 
 
 def test_a_step_that_is_cancelled_halfway_needs_a_decision() -> None:
-    assert end(testing.run(orders.order, {}, cancel_at="reserve")) == ("indeterminate", "undo.unknown")
-    assert end(testing.run(orders.order, {}, cancel_at="charge")) == ("indeterminate", "step.indeterminate")
-    assert testing.run(orders.order, {}, cancel_at="charge", resolve={"charge": "charge"}).undone == ["charge"]
+    assert end(testing.run(orders.order.new(), cancel_at="reserve")) == ("indeterminate", "undo.unknown")
+    assert end(testing.run(orders.order.new(), cancel_at="charge")) == ("indeterminate", "step.indeterminate")
+    assert testing.run(orders.order.new(), cancel_at="charge", resolve={"charge": "charge"}).undone == ["charge"]
     with pytest.raises(AssertionError, match="not cancelled at 'typo'"):
-        testing.run(orders.order, {}, cancel_at="typo")
+        testing.run(orders.order.new(), cancel_at="typo")
 
 
 @pytest.mark.parametrize(
@@ -79,16 +79,16 @@ def test_a_step_that_is_cancelled_halfway_needs_a_decision() -> None:
     ],
 )
 def test_an_undo_has_its_own_attempts(events: Events, failures: int, retry: list[str], ending: object) -> None:
-    assert end(testing.run(orders.order, {"undo": "flaky", "failures": failures}, cancel_at="approved", retry=retry)) == ending
+    assert end(testing.run(orders.order.new(undo="flaky", failures=failures), cancel_at="approved", retry=retry)) == ending
     assert events()[3:] == ["undo reserve"] + ["undo charge"] * (2 + len(retry))
 
 
 def test_a_failed_order_keeps_its_steps_unless_its_type_or_an_operator_gives_it_up() -> None:
     wrong = {"postcode": "wrong"}
     results = [
-        testing.run(orders.order, wrong),
-        testing.run(orders.order, wrong, give_up=True),
-        testing.run(orders.strict_order, wrong),
+        testing.run(orders.order.new(**wrong)),
+        testing.run(orders.order.new(**wrong), give_up=True),
+        testing.run(orders.strict_order.new(**wrong)),
     ]
     assert [end(result) for result in results] == [("discarded", "postcode")] * 3
     assert [result.undone for result in results] == [[], ["reserve", "charge"], ["reserve", "charge"]]
@@ -97,22 +97,22 @@ def test_a_failed_order_keeps_its_steps_unless_its_type_or_an_operator_gives_it_
 @pytest.mark.parametrize("crashes", [False, True])
 @pytest.mark.parametrize("trip", [orders.trip, orders.trip_plain])
 def test_the_hotel_is_not_booked_after_the_flight_has_failed(events: Events, trip: Any, crashes: bool) -> None:
-    result = testing.run(trip, {}, crash_after_each_step=crashes)
+    result = testing.run(trip.new(), crash_after_each_step=crashes)
     assert (result.state, result.steps["hotel"]["state"], events()) == ("succeeded", "withdrawn", ["refund"])
 
 
 def test_a_branch_that_awaits_something_else_keeps_the_attempt_open(events: Events) -> None:
-    assert (end(testing.run(orders.ask, {"form": "all"})), events()) == (("scheduled", "waiting"), ["request"])
+    assert (end(testing.run(orders.ask.new(form="all"))), events()) == (("scheduled", "waiting"), ["request"])
 
 
 @pytest.mark.parametrize("form", ["gather", "task"])
 def test_a_form_that_would_lose_a_branch_is_refused(events: Events, form: str) -> None:
-    result = testing.run(orders.ask, {"form": form})
+    result = testing.run(orders.ask.new(form=form))
     assert (end(result), "job.all" in str(result.error), events()) == (("discarded", "step.invalid"), True, [])
 
 
 def test_a_sleep_inside_a_lock_is_refused_even_if_the_handler_catches_that(events: Events) -> None:
-    result = testing.run(orders.nap, {})
+    result = testing.run(orders.nap.new())
     assert (end(result), "inside a step" in str(result.error), events()) == (("discarded", "step.invalid"), True, [])
 
 
@@ -121,21 +121,21 @@ def test_a_sleep_inside_a_lock_is_refused_even_if_the_handler_catches_that(event
 @pytest.mark.parametrize(("seconds", "output"), [(0, "yes"), (1, "yes"), (3, "remind")])
 def test_the_first_wait_wins(events: Events, race: Any, seconds: int, output: str, crashes: bool) -> None:
     signals = [("approved", "yes", timedelta(seconds=seconds))]
-    assert testing.run(race, {"ms": 2000}, signals=signals, crash_after_each_step=crashes).output == output
+    assert testing.run(race.new(ms=2000), signals=signals, crash_after_each_step=crashes).output == output
     assert events() == ["remind"] * (output == "remind")
 
 
 @pytest.mark.parametrize("branch", [lambda job: job.step("early", effect, "early"), lambda job: asyncio.sleep(0)])
 def test_a_branch_of_first_must_begin_with_a_wait(events: Events, branch: Any) -> None:
-    async def handler(params: dict[str, Any], job: Job) -> None:
+    async def handler(job: Job) -> None:
         await job.first("answer", job.signal("approved"), branch(job))
 
-    result = testing.run(declare(handler), {})
+    result = testing.run(declare(handler).new())
     assert (end(result), result.steps, events()) == (("discarded", "step.invalid"), {}, [])
 
 
 def test_a_failed_branch_withdraws_nested_waits_and_its_siblings_are_undone(events: Events) -> None:
-    async def handler(params: dict[str, Any], job: Job) -> None:
+    async def handler(job: Job) -> None:
         async def waits() -> None:
             await job.step("seat", effect, "seat", undo=undo)
             await job.all("inner", job.signal("a"), job.first("race", job.signal("b"), job.sleep("c", DAY * 2)))
@@ -150,12 +150,12 @@ def test_a_failed_branch_withdraws_nested_waits_and_its_siblings_are_undone(even
             await job.step("apologise", effect, "apologise", undo=undo)
         await job.signal("done")
 
-    result = testing.run(declare(handler), {}, cancel_at="done")
+    result = testing.run(declare(handler).new(), cancel_at="done")
     assert (result.undone, result.skipped_time) == (["apologise", "seat"], DAY)
 
 
 def test_the_other_branches_go_on_when_an_error_has_passed() -> None:
-    def handler(params: dict[str, Any], job: PlainJob) -> Any:
+    def handler(job: PlainJob) -> Any:
         def shaky() -> int:
             job.sleep("soon", DAY)
             if job.token == 2:
@@ -164,13 +164,13 @@ def test_the_other_branches_go_on_when_an_error_has_passed() -> None:
 
         return list(job.all("both", shaky, lambda: job.signal("go")))
 
-    assert testing.run(declare(handler), {}, signals=[("go", 2, DAY * 2)]).output == [1, 2]
+    assert testing.run(declare(handler).new(), signals=[("go", 2, DAY * 2)]).output == [1, 2]
 
 
 def test_a_new_step_holds_until_more_branches_than_threads_have_replayed() -> None:
     count, threads = THREADS_PER_JOB * 2, set[threading.Thread]()
 
-    def handler(params: dict[str, Any], job: PlainJob) -> int:
+    def handler(job: PlainJob) -> int:
         def branch(number: int) -> int:
             threads.add(threading.current_thread())
             job.signal("go", step=f"go-{number}")
@@ -178,12 +178,12 @@ def test_a_new_step_holds_until_more_branches_than_threads_have_replayed() -> No
 
         return sum(job.all("many", *(partial(branch, number) for number in range(count))))
 
-    assert testing.run(declare(handler), {}, signals=[("go", None, DAY)] * count).output == sum(range(count))
+    assert testing.run(declare(handler).new(), signals=[("go", None, DAY)] * count).output == sum(range(count))
     assert threading.current_thread() not in threads
 
 
 def waiting_record(change: str) -> dict[str, Any]:
-    record = testing.run(orders.deployed, {"change": change}).record
+    record = testing.run(orders.deployed.new(change=change)).record
     (handlers.FOLDER / "deployed").touch()
     return record
 
@@ -219,7 +219,7 @@ def test_a_replay_finds_a_deploy_that_would_stop_the_job(events: Events, change:
     ],
 )
 def test_a_replay_finds_other_changes_that_do_not_fit(code: Any, text: str) -> None:
-    def handler(params: dict[str, Any], job: PlainJob) -> None:
+    def handler(job: PlainJob) -> None:
         code(job)
         job.signal("approved")
 
@@ -228,7 +228,7 @@ def test_a_replay_finds_other_changes_that_do_not_fit(code: Any, text: str) -> N
 
 
 def test_a_renamed_step_keeps_its_idempotency_key(events: Events) -> None:
-    def handler(params: dict[str, Any], job: PlainJob) -> None:
+    def handler(job: PlainJob, **params: Any) -> None:
         if job.token == 1:
             job.step("charge", orders.flaky, job.step_key("charge"), 1)
         elif params["is_early"]:
@@ -236,12 +236,12 @@ def test_a_renamed_step_keeps_its_idempotency_key(events: Events) -> None:
         else:
             job.step("pay", lambda: effect(job.step_key("pay")), formerly="charge")
 
-    assert (testing.run(declare(handler), {"is_early": False}).state, events()) == ("succeeded", ["shop/test/charge"] * 2)
-    assert "formerly='charge'" in str(testing.run(declare(handler), {"is_early": True}, key="early").error)
+    assert (testing.run(declare(handler).new(is_early=False)).state, events()) == ("succeeded", ["shop/test/charge"] * 2)
+    assert "formerly='charge'" in str(testing.run(declare(handler).using(key="early").new(is_early=True)).error)
 
 
 def test_a_step_that_must_run_again_does_not_delay_the_error_of_another_branch(events: Events) -> None:
-    async def handler(params: dict[str, Any], job: Job) -> int:
+    async def handler(job: Job) -> int:
         has_failed = asyncio.Event()
 
         async def flaky() -> None:
@@ -258,7 +258,7 @@ def test_a_step_that_must_run_again_does_not_delay_the_error_of_another_branch(e
             await job.all("both", flaky, fails)
         return job.token
 
-    result = testing.run(declare(handler), {})
+    result = testing.run(declare(handler).new())
     assert (result.output, result.steps["mail"]["state"], events()) == (1, "withdrawn", ["mail"])
 
 
@@ -267,13 +267,13 @@ def test_a_call_is_in_doubt_unless_its_child_was_refused(kind: Any, expected: st
     fleet, undone = Fleet(), list[int]()
 
     @fleet.job("trip.hotel.v1", attempts=2)
-    async def hotel(params: dict[str, int], job: Job) -> int:
+    async def hotel(job: Job) -> int:
         raise Failure("no answer", kind=kind)
 
     @fleet.job("trip.book.v1", undo_on_failure=True)
-    async def book(params: dict[str, int], job: Job) -> int:
-        return await job.call("hotel", hotel, params, undo=undone.append)
+    async def book(job: Job, **params: int) -> int:
+        return await job.call("hotel", hotel.new(**params), undo=undone.append)
 
-    assert end(testing.run(book, {}))[1] == expected
-    assert end(testing.run(book, {}, resolve={"hotel": 7}))[0] == "discarded"
+    assert end(testing.run(book.new()))[1] == expected
+    assert end(testing.run(book.new(), resolve={"hotel": 7}))[0] == "discarded"
     assert undone == ([7] if kind == "transient" else [])

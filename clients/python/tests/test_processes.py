@@ -79,7 +79,7 @@ def test_a_flood_of_hung_handlers_beside_a_long_job_does_not_stop_the_worker(rig
     long = rig.send("plain", {"how": "checks"})
     rig.wait_for("start")
     brief = rig.fleet.type(f"{rig.subsystem}.brief.v1")
-    hung = rig.fleet.send([brief.new({"how": "hang"}, key=str(number)) for number in range(slots + 8)])
+    hung = rig.fleet.send([brief.using(key=str(number)).new(how="hang") for number in range(slots + 8)])
     until(lambda: len(rig.events()) > len(hung))
     rig.send("echo", key="meanwhile").result(PATIENCE)
     rig.open()
@@ -182,7 +182,7 @@ def test_jobs_are_spread_over_the_processes(rig: Rig) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(("name", "parameters"), [("bad", {"how": "check", "program": "session"}), ("block", {"thread": True})])
-def test_a_cancelled_job_ends_only_with_its_programs_and_threads(rig: Rig, name: str, parameters: object) -> None:
+def test_a_cancelled_job_ends_only_with_its_programs_and_threads(rig: Rig, name: str, parameters: dict[str, Any]) -> None:
     worker = start(rig)
     job = rig.send(name, parameters)
     rig.wait_for("k")
@@ -284,7 +284,7 @@ def test_a_worker_says_why_it_exits(rig: Rig, monkeypatch: pytest.MonkeyPatch) -
 @pytest.mark.long
 def test_a_worker_reloads_changed_code_also_after_a_syntax_error(rig: Rig) -> None:
     def write(output: str) -> None:
-        lines = ["import gaia_fleet", "fleet = gaia_fleet.Fleet()", f"fleet.job('{rig.subsystem}.app.v1')(lambda p, j: {output})"]
+        lines = ["import gaia_fleet", "fleet = gaia_fleet.Fleet()", f"fleet.job('{rig.subsystem}.app.v1')(lambda: {output})"]
         (rig.folder / "new").write_text("\n".join(lines))
         (rig.folder / "new").rename(rig.folder / "app.py")
 
@@ -367,7 +367,7 @@ def test_handlers_do_not_inherit_what_a_send_hook_opens_for_a_schedule(rig: Rig)
                 yield
         atexit.register(note, "exit")
         fleet.hooks.append(Audit())
-        fleet.job(f"{SUBSYSTEM}.opened.v1", schedule=gaia_fleet.Schedule("@yearly"))(lambda params, job: opened)"""
+        fleet.job(f"{SUBSYSTEM}.opened.v1", schedule=gaia_fleet.Schedule("@yearly"))(lambda: opened)"""
     start_changed(rig, code)
     assert (rig.send("opened").result(PATIENCE), rig.events()) == ([], [f"{rig.subsystem}.opened"])
 
@@ -469,7 +469,7 @@ def test_the_health_check_is_local_by_default_and_slow_clients_do_not_block_it(h
 @pytest.mark.long
 def test_a_payload_and_an_output_can_be_larger_than_the_buffer_of_a_socket(rig: Rig) -> None:
     echo = rig.fleet.type(f"{rig.subsystem}.echo.v1")
-    jobs = [echo.send({"text": key * 200_000}, key=key) for key in "abcd"]
+    jobs = [echo.using(key=key).send(text=key * 200_000) for key in "abcd"]
     until(lambda: all(job.record() for job in jobs))
     start(rig)
     assert [job.result(PATIENCE) for job in jobs] == [{"text": key * 200_000} for key in "abcd"]

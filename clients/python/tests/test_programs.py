@@ -46,7 +46,7 @@ def test_a_program_reads_only_what_its_job_names(rig: Rig, place: Path) -> None:
     worker = rig.processes.start([*as_nobody, rig.servers.program, "worker"], rig.servers.environment | settings, place)
 
     def run(**payload: object) -> tuple[list[str], dict[str, Any]]:
-        job = rig.fleet.type("process.run.v1").send(payload, key=os.urandom(8).hex())
+        job = rig.fleet.type("process.run.v1").using(key=os.urandom(8).hex()).send(**payload)
         return ended(job)[2], record(job)
 
     assert run(command="sort", inputs={"source": "data:mine"})[1]["output"]["stdout"]["text"] == "a\nb\n"

@@ -89,7 +89,7 @@ class Fleet(Rig):
         return self.ready(self.launch(name, roots, subsystems, **settings))
 
     def job(self, job_type: str, options: dict[str, Any] | None = None, **payload: object) -> Handle[Any]:
-        return self.fleet.type(f"{job_type}.v1").send(payload, key=secrets.token_hex(8), **options or {})
+        return self.fleet.type(f"{job_type}.v1").using(key=secrets.token_hex(8), **options or {}).send(**payload)
 
     def write(self, path: str, **options: Any) -> Handle[Any]:
         return self.job("file.write", options, path=path, content="text")

@@ -29,31 +29,31 @@ def test_a_limit_can_be_closed(rig: Rig) -> None:
 
 def test_the_runner_gives_one_upstream_job_and_the_failures() -> None:
     upstream = [Upstream("a/late", "cancelled"), Upstream("a/good", "succeeded", 1), Upstream("a/bad", "discarded")]
-    assert testing.run(handlers.review, {"job": "a/good"}, upstream=upstream).output == [1, ["a/bad", "a/late"]]
-    assert testing.run(handlers.review, {"job": "a/other"}, upstream=upstream).state == "discarded"
+    assert testing.run(handlers.review.new(job="a/good"), upstream=upstream).output == [1, ["a/bad", "a/late"]]
+    assert testing.run(handlers.review.new(job="a/other"), upstream=upstream).state == "discarded"
 
 
 def test_a_signal_can_come_late() -> None:
     @Fleet().job("test.wait.v1")
-    def wait(params: dict[str, Any], job: PlainJob) -> Any:
+    def wait(job: PlainJob) -> Any:
         with pytest.raises(SignalTimedOut):
             job.signal("go", within=HOUR, step="first")
         return job.signal("go", within=HOUR * 2, step="second")
 
-    result = testing.run(wait, {}, signals=[("go", 7, HOUR * 2)])
+    result = testing.run(wait.new(), signals=[("go", 7, HOUR * 2)])
     assert (result.output, result.skipped_time) == (7, HOUR * 2)
 
 
 def test_a_busy_lock_or_limit_refuses_once_and_uses_no_attempt() -> None:
     @Fleet().job("test.hold.v1")
-    def hold(params: dict[str, Any], job: PlainJob) -> int:
+    def hold(job: PlainJob) -> int:
         with job.lock("ledger"):
             with pytest.raises(Busy):
                 job.spend("mail")
             job.spend("mail")
         return job.token
 
-    result = testing.run(hold, {}, busy=["ledger", "mail"])
+    result = testing.run(hold.new(), busy=["ledger", "mail"])
     assert (result.output, result.attempts) == (2, 1)
 
 
@@ -65,9 +65,9 @@ def test_an_operator_repeats_and_resolves_an_indeterminate_step() -> None:
         raise ConnectionError
 
     @Fleet().job("test.pay.v1")
-    def pay(params: dict[str, Any], job: PlainJob) -> int:
+    def pay(job: PlainJob) -> int:
         return job.step_at_most_once("charge", charge)
 
-    assert testing.run(pay, {}, retry=["charge"], resolve={"charge": 5}).output == 5
+    assert testing.run(pay.new(), retry=["charge"], resolve={"charge": 5}).output == 5
     assert len(tries) == 2
-    assert testing.run(pay, {}, retry=["charge"]).state == "indeterminate"
+    assert testing.run(pay.new(), retry=["charge"]).state == "indeterminate"

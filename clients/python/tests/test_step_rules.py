@@ -19,7 +19,7 @@ DECLINED = Failure("no", kind="permanent", code="declined")
 
 
 def declare(handler: Handler) -> Any:
-    async def handle(params: dict[str, Any], job: Job) -> Any:
+    async def handle(job: Job) -> Any:
         return await handler(job)
 
     return Fleet().job("shop.test.v1", attempts=2)(handle)
@@ -55,7 +55,7 @@ def test_the_error_of_a_sibling_does_not_interrupt_an_at_most_once_step(together
 
         await together(job.step_at_most_once("charge", charge), fail())
 
-    result = testing.run(declare(handler), {})
+    result = testing.run(declare(handler).new())
     assert (result.state, result.steps["charge"]["output"]) == ("discarded", 1)
 
 
@@ -111,14 +111,14 @@ def test_a_failed_step_has_the_same_error_at_first_and_in_each_replay(error: Exc
         tries.append(1)
         raise error
 
-    def handler(params: dict[str, Any], job: PlainJob) -> None:
+    def handler(job: PlainJob) -> None:
         try:
             job.step("first", first, attempts=3)
         except StepFailed as failure:
             seen.append((type(failure), failure.step, failure.code, failure.message, failure.__cause__))
         job.sleep("pause", timedelta(1))
 
-    assert testing.run(Fleet().job("shop.test.v1", attempts=1)(handler), {}).state == "succeeded"
+    assert testing.run(Fleet().job("shop.test.v1", attempts=1)(handler).new()).state == "succeeded"
     assert (seen, len(tries)) == ([(StepFailed, "first", code, "no", None)] * 2, runs)
 
 
@@ -217,7 +217,7 @@ def test_a_step_that_must_run_again_lets_the_step_beside_it_end(together: Any) -
 
         await together(job.step("slow", slow), job.step("flaky", flaky))
 
-    assert (testing.run(declare(handler), {}).state, runs) == ("succeeded", ["slow", "flaky", "flaky"])
+    assert (testing.run(declare(handler).new()).state, runs) == ("succeeded", ["slow", "flaky", "flaky"])
 
 
 def test_a_handler_that_awaits_a_parked_task_for_ever_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -241,7 +241,7 @@ def test_a_replay_that_winds_down_runs_only_the_outstanding_undos_with_their_own
     events: list[str] = []
 
     async def handler(job: Job) -> None:
-        await job.enqueue([Fleet().type("shop.mail.v1").new({}, key="mail")])
+        await job.enqueue([Fleet().type("shop.mail.v1").using(key="mail").new()])
         for name in "abc":
             await job.step(name, str, undo=lambda result: events.append(job.step_key(f"undo:{result}")))
         events.append("after the last undo")
@@ -342,7 +342,7 @@ async def first_of(*waits: Any) -> Any:
 @pytest.mark.parametrize("kind", ["signal", "sleep", "call"])
 def test_a_wait_in_another_task_or_under_a_timeout_ends_the_attempt_before_it_is_written(wrap: Any, kind: str) -> None:
     async def handler(job: Job) -> None:
-        arguments: Any = {"signal": [], "sleep": [timedelta(1)], "call": [Fleet().type("shop.child.v1"), {}]}[kind]
+        arguments: Any = {"signal": [], "sleep": [timedelta(1)], "call": [Fleet().type("shop.child.v1").new()]}[kind]
         with suppress(BaseException):
             await wrap(job, getattr(job, kind)("wait", *arguments))
         await job.step("next", pytest.fail)
@@ -416,7 +416,7 @@ def test_a_wait_is_allowed_beside_the_tasks_of_a_body_or_of_another_branch() -> 
 
 @pytest.mark.parametrize("how", ["thread", "pool", "in-pool", "idle-pool", "stranger"])
 def test_a_plain_handler_cannot_wait_in_or_beside_a_thread_that_uses_the_job(how: str) -> None:
-    def handler(params: dict[str, Any], job: PlainJob) -> None:
+    def handler(job: PlainJob) -> None:
         gate = threading.Event()
         with ThreadPoolExecutor() as pool:
             try:
@@ -435,7 +435,7 @@ def test_a_plain_handler_cannot_wait_in_or_beside_a_thread_that_uses_the_job(how
             finally:
                 gate.set()
 
-    error = testing.run(Fleet().job("shop.test.v1")(handler), {}).error
+    error = testing.run(Fleet().job("shop.test.v1")(handler).new()).error
     assert error and error.code == ("waiting" if how in ("idle-pool", "stranger") else "step.invalid")
 
 
@@ -447,7 +447,7 @@ def test_a_step_can_return_what_a_job_can(monkeypatch: pytest.MonkeyPatch) -> No
                 await getattr(job, how)(f"ask-{number}", lambda: text)
             return text
 
-        result = testing.run(declare(handler), {})
+        result = testing.run(declare(handler).new())
         if result.error and result.state == "discarded":
             assert ("limits.output_bytes" if count == 1 else "results of a job") in result.error.message
         return result.state, result.error.code if result.error else None
@@ -494,10 +494,10 @@ def test_a_refused_step_discards_a_job_that_must_not_be_repeated() -> None:
         raise DECLINED
 
     @Fleet().job("shop.once.v1", repeatable=False)
-    async def once(params: dict[str, Any], job: Job) -> None:
+    async def once(job: Job) -> None:
         await job.step("charge", charge)
 
-    assert testing.run(once, {}).state == "discarded"
+    assert testing.run(once.new()).state == "discarded"
 
 
 @pytest.mark.parametrize(("flaw", "state"), [("name", "discarded"), ("twice", "discarded"), ("result", "indeterminate")])
@@ -506,8 +506,8 @@ def test_a_wrong_step_discards_a_job_that_must_not_be_repeated_unless_its_body_h
         return object() if flaw == "result" else 1
 
     @Fleet().job("shop.once.v1", repeatable=False)
-    async def once(params: dict[str, Any], job: Job) -> None:
+    async def once(job: Job) -> None:
         await job.step("a/b" if flaw == "name" else "charge", charge)
         await job.step("charge", charge)
 
-    assert testing.run(once, {}).state == state
+    assert testing.run(once.new()).state == state

@@ -158,7 +158,7 @@ def test_the_handle_of_a_job_in_a_transaction_knows_its_types(rig: Rig) -> None:
     async def main() -> Handle[Any]:
         async with connect("asyncpg", rig.servers.database_url) as (transaction, _):
             echo = rig.fleet.type(f"{rig.subsystem}.echo.v1", int, parameters=dict[str, int])
-            return await echo.send_async({}, key="typed", transaction=transaction)
+            return await echo.using(key="typed", transaction=transaction).send_async()
 
     handle = asyncio.run(main())
     assert (handle.output, handle.parameters, handle.sent) == (int, dict[str, int], None)
@@ -224,14 +224,14 @@ def test_a_delay_and_an_expiry_count_from_the_send(rig: Rig) -> None:
 
 def test_a_payload_that_is_too_large_is_refused(rig: Rig) -> None:
     echo = rig.fleet.type(f"{rig.subsystem}.echo.v1")
-    echo.send({}, key="leader", delay=timedelta(milliseconds=1)).result(PATIENCE)  # Now a dispatcher leads.
+    echo.using(key="leader", delay=timedelta(milliseconds=1)).send().result(PATIENCE)  # Now a dispatcher leads.
     with psycopg.connect(rig.servers.database_url) as connection, pytest.raises(psycopg.DataError, match="payload_bytes"):
-        echo.send({"text": "x" * 2_000_000}, key="large", transaction=connection)
+        echo.using(key="large", transaction=connection).send(text="x" * 2_000_000)
 
 
 def test_a_repeat_says_so_and_a_handle_moves_the_job(rig: Rig) -> None:
     echo = rig.fleet.type(f"{rig.subsystem}.echo.v1")
-    first, again = (echo.send({}, key="moved", delay=delay) for delay in (HOUR, 2 * HOUR))
+    first, again = (echo.using(key="moved", delay=delay).send() for delay in (HOUR, 2 * HOUR))
     assert (first.arrival, again.arrival, again.repeated_state) == ("new", "repeated", "scheduled")
     again.reschedule(datetime(2020, 1, 1, tzinfo=UTC))
     first.result(PATIENCE)

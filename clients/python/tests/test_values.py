@@ -8,7 +8,7 @@ import subprocess
 import sys
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import IntEnum, StrEnum
@@ -145,16 +145,16 @@ PARCEL = Parcel(
 
 
 @fleet.job(f"{SUBSYSTEM}.child.v1")
-def child(parcel: Parcel, job: PlainJob) -> Parcel:
+def child(job: PlainJob, parcel: Parcel) -> Parcel:
     return parcel
 
 
 @fleet.job(f"{SUBSYSTEM}.relay.v1", attempts=1)
-async def relay(parcel: Parcel, job: Job) -> list[Parcel]:
+async def relay(job: Job, parcel: Parcel) -> list[Parcel]:
     def keep() -> Parcel:
         return parcel
 
-    return [parcel, await job.step("keep", keep), await job.signal("go", Parcel), await job.call("child", child, parcel)]
+    return [parcel, await job.step("keep", keep), await job.signal("go", Parcel), await job.call("child", child.new(parcel))]
 
 
 def with_note() -> Lossy:
@@ -258,7 +258,7 @@ def test_a_type_without_json_is_refused_when_it_is_declared() -> None:
 @pytest.mark.long
 def test_a_set_has_the_same_json_in_every_process() -> None:
     program = """if True:
-        import dataclasses, pydantic
+        import make_dataclass, dataclasses, pydantic
         from gaia_fleet import values
         Group = dataclasses.make_dataclass("Group", [("names", frozenset[str])], frozen=True)
         class Model(pydantic.BaseModel):
@@ -327,66 +327,66 @@ def test_only_an_unclear_type_refuses_a_value_and_none_changes_it(has_unions: bo
 
 
 def test_every_way_of_sending_refuses_before_it_sends() -> None:
-    def handler(event: Charge | Void, job: PlainJob) -> None: ...
+    def handler(job: PlainJob, event: Charge | Void) -> None: ...
 
     own = Fleet("http://127.0.0.1:1", "token", retry_for=timedelta(0))
     event, void = own.job("a.b.v1")(handler), Void(1)
     with testing.recording(own):
-        handle = event.send(Charge(1), key="k")
-        [of_batch] = own.send([event.new(Charge(1), key="k")])
+        handle = event.using(key="k").send(Charge(1))
+        [of_batch] = own.send([event.using(key="k").new(Charge(1))])
     assert (of_batch.output, of_batch.parameters) == (handle.output, handle.parameters)
     ways: list[Callable[[], object]] = [
-        lambda: event.new(void, key="k"),
-        lambda: event.send(void, key="k"),
-        lambda: event.schedule(void, name="n", every="* * * * *"),
-        lambda: testing.run(event, void),
-        lambda: handle.retry(payload=void),
+        lambda: event.using(key="k").new(void),
+        lambda: event.using(key="k").send(void),
+        lambda: own.schedule(event.new(void), name="n", every="* * * * *"),
+        lambda: testing.run(event.new(void)),
+        lambda: handle.retry(payload={"event": void}),
         lambda: handle.retry(patch={"id": (1,)}),
         lambda: handle.signal("go", {"event": void}),
         lambda: handle.signal("go", void, Charge | Void),
-        lambda: own.type("c.d.v1").send({"event": void}, key="k"),
-        lambda: own.type("c.d.v1", parameters=Charge | Void).send(void, key="k"),
+        lambda: own.type("c.d.v1").using(key="k").send(event=void),
+        lambda: own.type("c.d.v1", parameters=make_dataclass("Event", [("event", Charge | Void)])).send(void),
     ]
     for way in ways:
         with pytest.raises(ValueError, match="would arrive as"):
             way()
-    assert own.type("c.d.v1").new(void, key="k").document["payload"] == {"id": 1}
+    assert own.type("c.d.v1", parameters=Void).new(1).document["payload"] == {"id": 1}
 
 
 @pytest.mark.parametrize("repeatable", [True, False])
 def test_a_result_that_is_refused_after_its_effect_does_not_run_again(repeatable: bool) -> None:
     effects = []
 
-    def pay(params: dict[str, Any], job: PlainJob) -> Charge | Void:
+    def pay(job: PlainJob) -> Charge | Void:
         effects.append("pay")
         return Void(1)
 
-    def in_step(params: dict[str, Any], job: PlainJob) -> None:
-        (job.step if repeatable else job.step_at_most_once)("pay", pay, params, job)
+    def in_step(job: PlainJob) -> None:
+        (job.step if repeatable else job.step_at_most_once)("pay", pay, job)
 
     own = Fleet()
     output, step = own.job("a.output.v1", repeatable=repeatable)(pay), own.job("a.step.v1")(in_step)
-    assert (testing.run(output, {}).state, testing.run(step, {}).state, effects) == ("succeeded", "discarded", ["pay", "pay"])
+    assert (testing.run(output.new()).state, testing.run(step.new()).state, effects) == ("succeeded", "discarded", ["pay", "pay"])
 
 
 def test_the_runner_passes_values_as_the_fleet_does() -> None:
-    assert testing.run(relay, PARCEL, signals=[("go", PARCEL)], crash_after_each_step=True).output == [PARCEL] * 4
+    assert testing.run(relay.new(PARCEL), signals=[("go", PARCEL)], crash_after_each_step=True).output == [PARCEL] * 4
 
 
 def test_values_pass_through_the_fleet_and_its_check_of_schemas(rig: Rig) -> None:
     rig.worker(fleet="test_values:fleet")
     name = f"{rig.subsystem}.relay.v1"
-    remote = rig.fleet.type(name, list[Parcel], parameters=Parcel)
+    remote = rig.fleet.type(name, list[Parcel], parameters=make_dataclass("Relay", [("parcel", Parcel)]))
     with psycopg.connect(rig.servers.database_url) as connection:
-        jobs = [remote.send(PARCEL, key="http"), remote.send(PARCEL, key="sql", transaction=connection)]
+        jobs = [remote.using(key="http").send(PARCEL), remote.using(key="sql", transaction=connection).send(PARCEL)]
     for job in jobs:
         job.signal("go", PARCEL)
     for job in jobs:
         parcels = job.result(PATIENCE)
         assert [repr(parcel.extra) for parcel in parcels] == [repr(PARCEL.extra)] * 4, job.id
         assert parcels == [PARCEL] * 4
-    with pytest.raises(FleetError, match="'price' is not of type string"):
-        rig.fleet.type(name).send(values.encode(Parcel, PARCEL, "it") | {"price": 0.1}, key="wrong")
+    with pytest.raises(FleetError, match=r"'parcel\.price' is not of type string"):
+        rig.fleet.type(name).using(key="wrong").send(parcel=values.encode(Parcel, PARCEL, "it") | {"price": 0.1})
     schema = values.schema(Parcel)
     assert "$" not in json.dumps(schema)
     assert schema["properties"]["row"]["properties"]["title"] == {"type": "string"}

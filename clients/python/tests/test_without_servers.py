@@ -108,8 +108,8 @@ def test_data_of_another_type_is_refused(kind: Any, data: Any) -> None:
 
 
 def test_mistakes_in_declarations_and_options_are_refused_at_once() -> None:
-    def wrong_job(params: Order, job: Job) -> None: ...
-    def wrong_type(params: Fleet, job: PlainJob) -> None: ...
+    def wrong_job(job: Job, params: Order) -> None: ...
+    def wrong_type(job: PlainJob, params: Fleet) -> None: ...
 
     declare: Any = Fleet().job("a.b.v1")
     for handler in (wrong_job, wrong_type):
@@ -120,12 +120,12 @@ def test_mistakes_in_declarations_and_options_are_refused_at_once() -> None:
     wrong: list[dict[str, Any]] = [{"dely": timedelta(1)}, {"delay": 5}, {"after": [handlers.fleet.handle("a/b")]}]
     for options in wrong:
         with pytest.raises(TypeError):
-            handlers.order.new(Order(1), key="k", **options)
+            handlers.order.using(key="k", **options).new(1)
     mistake: Any = [Order(1)]
     with pytest.raises(TypeError, match="Upstream"):
-        testing.run(handlers.order, Order(1), upstream=mistake)
+        testing.run(handlers.order.new(1), upstream=mistake)
     with pytest.raises(TypeError, match="cron"):
-        handlers.order.schedule(Order(1), name="often", every=mistake)
+        handlers.fleet.schedule(handlers.order.new(1), name="often", every=mistake)
 
 
 @pytest.mark.parametrize("url", ["localhost:1", "127.0.0.1:1", "amqp://localhost:1", "http://", "http://localhost:port"])
@@ -180,29 +180,31 @@ def test_only_an_error_inside_the_module_shows_a_traceback(tmp_path: Path, path:
 
 @pytest.mark.parametrize("crashes", [False, True])
 def test_the_runner_runs_steps_signals_and_children(events: Path, crashes: bool) -> None:
-    result = testing.run(handlers.order, Order(17), subject="acme", signals=[("approved", None)], crash_after_each_step=crashes)
+    result = testing.run(
+        handlers.order.using(subject="acme").new(17), signals=[("approved", None)], crash_after_each_step=crashes
+    )
     assert result.output == Receipt("order 17 for acme: 1700 cents")
     assert (list(result.steps), result.attempts, events.read_text()) == (["charge", "approved", "ship"], 1, "charge\n")
 
 
 def test_a_crash_in_the_runner_reveals_an_effect_outside_of_steps(events: Path) -> None:
     (events.parent / "gate").touch()
-    testing.run(handlers.pay_later, {"how": "checks"}, crash_after_each_step=True)
+    testing.run(handlers.pay_later.new(how="checks"), crash_after_each_step=True)
     assert events.read_text().split() == ["start", "end", "pay", "start", "end"]
 
 
 def test_the_runner_skips_time_and_ends_jobs_as_the_fleet_does() -> None:
-    result = testing.run(handlers.order, Order(17))
+    result = testing.run(handlers.order.new(17))
     assert (result.state, result.skipped_time) == ("discarded", timedelta(days=3))
     with pytest.raises(JobError, match=r"signal\.timed-out"):
         _ = result.output
-    assert testing.run(handlers.waits, {}).output == ["signal.timed-out", "call.failed"]
-    assert testing.run(handlers.waits, {}, calls={"child": 1}).output == ["signal.timed-out"]
-    assert testing.run(handlers.together, {}).state == "scheduled"
-    assert testing.run(handlers.failing, {"how": "error"}).attempts == 2
-    assert testing.run(handlers.hasty, {"how": "checks"}).state == "discarded"
-    assert testing.run(handlers.failing_once, {"how": "error"}).state == "indeterminate"
-    assert testing.run(handlers.failing_step, {"how": "error"}).state == "indeterminate"
+    assert testing.run(handlers.waits.new()).output == ["signal.timed-out", "call.failed"]
+    assert testing.run(handlers.waits.new(), calls={"child": 1}).output == ["signal.timed-out"]
+    assert testing.run(handlers.together.new()).state == "scheduled"
+    assert testing.run(handlers.failing.new(how="error")).attempts == 2
+    assert testing.run(handlers.hasty.new(how="checks")).state == "discarded"
+    assert testing.run(handlers.failing_once.new(how="error")).state == "indeterminate"
+    assert testing.run(handlers.failing_step.new(how="error")).state == "indeterminate"
 
 
 def test_an_upstream_job_gives_its_output_as_a_type() -> None:
@@ -218,9 +220,9 @@ def test_an_enqueue_names_the_innermost_step_around_it(monkeypatch: pytest.Monke
     monkeypatch.setattr(Attempt, "enqueue", enqueue)
 
     @Fleet().job("shop.notify.v1")
-    async def notify(params: dict[str, Any], job: Job) -> None:
+    async def notify(job: Job) -> None:
         async def send(key: str) -> None:
-            await job.enqueue([handlers.echo.new({}, key=key)])
+            await job.enqueue([handlers.echo.using(key=key).new()])
 
         async def outer() -> None:
             await job.step("inner", send, "a")
@@ -229,16 +231,16 @@ def test_an_enqueue_names_the_innermost_step_around_it(monkeypatch: pytest.Monke
         await job.step("outer", outer)
         await send("c")
 
-    assert testing.run(notify, {}).state == "succeeded"
+    assert testing.run(notify.new()).state == "succeeded"
     assert [call.args[0].get("within") for call in enqueue.call_args_list] == ["inner", "outer", None]
 
 
 def test_the_runner_has_children_upstream_jobs_and_a_recording() -> None:
-    assert [job["key"] for job in testing.run(handlers.fan_out, {"parts": 2}).enqueued] == ["sum", "part-0", "part-1"]
-    assert testing.run(handlers.add_up, {}, upstream=[Upstream("shop/a", "succeeded", {"n": 3})]).output == 3
+    assert [job["key"] for job in testing.run(handlers.fan_out.new(parts=2)).enqueued] == ["sum", "part-0", "part-1"]
+    assert testing.run(handlers.add_up.new(), upstream=[Upstream("shop/a", "succeeded", {"n": 3})]).output == 3
     with testing.recording(handlers.fleet) as sent:
         for _ in range(2):
-            handlers.order.send(Order(1), key="k")
+            handlers.order.using(key="k").send(1)
         handlers.fleet.handle("shop/a b/c").signal("approved", Order(2))
     assert sent.signals == [("shop/a b/c", "approved", {"id": 2})]
     assert sent == [{"type": "shop.order.v1", "key": "k", "payload": {"id": 1}}]

@@ -61,7 +61,7 @@ def test_a_handler_that_does_not_stop_keeps_its_job_and_its_group_and_has_an_ala
 @pytest.mark.long
 def test_a_job_whose_task_is_cancelled_before_it_begins_runs_later(rig: Rig) -> None:
     trouble = rig.fleet.type(f"{rig.subsystem}.async-trouble.v1")
-    jobs = rig.fleet.send([trouble.new({"how": "cancel-all"}, key=key) for key in "ab"])
+    jobs = rig.fleet.send([trouble.using(key=key).new(how="cancel-all") for key in "ab"])
     until(lambda: all(job.record() for job in jobs))
     rig.worker()
     assert [ended(job)[:2] for job in jobs] == [("succeeded", 1)] * 2
@@ -193,7 +193,7 @@ def test_after_a_kill_steps_continue_and_an_at_most_once_step_waits_for_an_opera
 @pytest.mark.long
 def test_under_load_and_kills_no_job_is_lost_and_no_payment_happens_twice(rig: Rig) -> None:
     web, pay = rig.own_web(lease_ms=300_000), rig.fleet.type(f"{rig.subsystem}.pay.v1")
-    jobs = rig.fleet.send([pay.new({}, key=str(number)) for number in range(300)])
+    jobs = rig.fleet.send([pay.using(key=str(number)).new() for number in range(300)])
     worker = rig.worker("--name", rig.subsystem)
     until(lambda: len(rig.events()) >= 50)
     worker.kill()

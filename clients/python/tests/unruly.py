@@ -57,7 +57,7 @@ def start_program(key: str, **options: Any) -> None:
     (FOLDER / f"{key}.pid").write_text(str(subprocess.Popen(["sleep", "600"], **options).pid))
 
 
-def misbehave(params: dict[str, Any], job: PlainJob) -> int:
+def misbehave(job: PlainJob, **params: Any) -> int:
     if params.get("program") == "daemon":
         subprocess.run(["sh", "-c", f"sleep 600 & echo $! > {job.key}.pid"], cwd=FOLDER, start_new_session=True, check=True)
     elif params.get("program"):
@@ -104,7 +104,7 @@ fleet.job(f"{SUBSYSTEM}.brief.v1", attempts=1, timeout=timedelta(seconds=1))(mis
 
 
 @fleet.job(f"{SUBSYSTEM}.block.v1", attempts=1)
-async def block(params: dict[str, Any], job: Job) -> None:
+async def block(job: Job, **params: Any) -> None:
     async def in_another_task() -> None:
         time.sleep(600)
 
@@ -113,21 +113,21 @@ async def block(params: dict[str, Any], job: Job) -> None:
 
 
 @fleet.job(f"{SUBSYSTEM}.context.v1")
-def context(params: dict[str, Any], job: PlainJob) -> str:
+def context(job: PlainJob) -> str:
     before = customer.get()
     customer.set(job.key)
     return before
 
 
 @fleet.job(f"{SUBSYSTEM}.async-context.v1")
-async def async_context(params: dict[str, Any], job: Job) -> str:
+async def async_context(job: Job) -> str:
     before = customer.get()
     customer.set(job.key)
     return before
 
 
 @fleet.job(f"{SUBSYSTEM}.abandon.v1", attempts=1, timeout=timedelta(seconds=3))
-async def abandon(params: dict[str, Any], job: Job) -> int:
+async def abandon(job: Job, **params: Any) -> int:
     await asyncio.wait([asyncio.create_task(asyncio.to_thread(time.sleep, 600))], timeout=0.5)
     if params.get("fails"):
         raise TimeoutError
@@ -135,7 +135,7 @@ async def abandon(params: dict[str, Any], job: Job) -> int:
 
 
 @fleet.job(f"{SUBSYSTEM}.executor-context.v1")
-async def executor_context(params: dict[str, Any], job: Job) -> str:
+async def executor_context(job: Job) -> str:
     def swap() -> str:
         before = customer.get()
         customer.set(job.key)
@@ -145,19 +145,19 @@ async def executor_context(params: dict[str, Any], job: Job) -> str:
 
 
 @fleet.job(f"{SUBSYSTEM}.many-threads.v1")
-async def many_threads(params: dict[str, Any], job: Job) -> None:
+async def many_threads(job: Job, **params: Any) -> None:
     note(job.key)
     await asyncio.gather(*(asyncio.to_thread(time.sleep, params["seconds"]) for _ in range(50)))
 
 
 @fleet.job(f"{SUBSYSTEM}.leave-task.v1")
-async def leave_task(params: dict[str, Any], job: Job) -> None:
+async def leave_task(job: Job) -> None:
     note(str(os.getpid()))
     await asyncio.wait([asyncio.create_task(asyncio.sleep(600))])
 
 
 @fleet.job(f"{SUBSYSTEM}.unsure.v1", attempts=2, timeout=timedelta(seconds=2))
-async def unsure(params: dict[str, Any], job: Job) -> None:
+async def unsure(job: Job) -> None:
     """It gives up a payment that goes on in a thread."""
     asyncio.get_running_loop().run_in_executor(None, time.sleep, 600)
     raise Failure("the bank has not answered", kind="unsafe", code="bank")

@@ -3,7 +3,14 @@
 The modules, in the order in which to read them:
 
 Sending
-    fleet        declares job types, sends jobs, and waits for results
+    fleet        the entry point: declares job types, and reaches the fleet
+    client       what it shares with its job types and handles
+    definitions  a handler with its name and its rules
+    forms        the forms of a handler, for type checkers
+    job_types    makes and sends the jobs of one type
+    parameters   turns arguments into a payload, and back
+    keys         makes the key of a job that has none
+    handles      follows a job or a run, and waits for a result
     options      the options of a job
     values       converts values to JSON and back, or refuses them
     schemas      describes types to the fleet
@@ -60,9 +67,11 @@ from .errors import (
     Stopped,
     Suspended,
 )
-from .fleet import Fleet, Handle, JobFunction, JobType, Run
+from .fleet import Fleet
+from .handles import Handle, Run
 from .hooks import Hooks
 from .job import Job, PlainJob, Upstream
+from .job_types import JobFunction, JobType
 from .marks import CommandName, CredentialName, ReadPath, WritePath
 from .options import NewJob, Options, Schedule, always, on_failure
 

@@ -1,21 +1,24 @@
 """The state of one run of a handler: its requests, its log, and the outcome that an error means."""
 
 import logging
+import os
 import re
 import threading
+import traceback
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent import futures
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from functools import partial
-from typing import Any, Literal
+from functools import cached_property, partial
+from typing import Any, ClassVar, Literal, Self
 from weakref import WeakSet
 
 from . import values
 from .connection import OwnThread, in_thread, log, to_json
+from .definitions import Definition
 from .enqueued import EnqueuedJobs
 from .errors import Busy, Cancelled, Failure, FleetError, Snooze, StepError, StepFailed, Stopped, Suspended
 from .options import milliseconds
@@ -30,22 +33,9 @@ GRACEFUL = ("cancelled", "deadline")
 PROTECTED = 2  # In the memory that says which jobs have begun: this one is in a step with an undo.
 LOG_LINES_MAX = 500
 LOG_LINE_BYTES_MAX = 2000
+TRACEBACK_MAX = 8000  # The fleet keeps this many characters.
 PAUSE_MAX = timedelta(days=1)
 current: ContextVar["Attempt | None"] = ContextVar("attempt", default=None)
-
-
-@dataclass(frozen=True)
-class Definition:
-    """A handler with its rules. `description` is what a worker registers."""
-
-    handler: Callable[..., Any]
-    is_async: bool
-    parameters: Any
-    output: Any
-    repeatable: bool
-    timeout: timedelta
-    description: dict[str, Any]
-    undo_on_failure: bool = False
 
 
 @dataclass(frozen=True)
@@ -74,7 +64,7 @@ def result_members(kind: Any, value: Any, place: str) -> tuple[dict[str, Any], B
     if isinstance(value, Unstorable):
         return {"output_error": value.reason[:1000]}, None
     try:
-        return {"output": values.encode(kind, value, place, values.RESULT_DEPTH_MAX)}, None
+        return {"output": values.encode_result(kind, value, place)}, None
     except BaseException as error:  # Serializers can raise anything.
         return {"output_error": text(error)[:1000]}, error
 
@@ -83,8 +73,18 @@ def text(value: object) -> str:
     """The value comes from a handler, so it can have any type, and its `__str__` can fail."""
     try:
         return value if isinstance(value, str) else str(value)
-    except Exception:
-        return f"<unprintable {type(value).__name__}>"
+    except BaseException:
+        texts = [one for one in value.args if type(one) is str] if isinstance(value, BaseException) else []
+        return " ".join([f"<unprintable {type(value).__name__}>", *texts])
+
+
+def traceback_of(error: BaseException) -> str:
+    """The end of the traceback, with the causes of the error. A long message must not crowd out the frames."""
+    try:
+        parts = traceback.format_exception(error)
+    except BaseException:  # It reads attributes of the error, and these can raise anything.
+        parts = [*traceback.format_tb(error.__traceback__), f"{type(error).__name__}: {text(error)}\n"]
+    return "".join(part if len(part) <= 2000 else part[:2000] + "…\n" for part in parts)[-TRACEBACK_MAX:]
 
 
 def describe(error: BaseException) -> tuple[str, str, str]:
@@ -119,6 +119,10 @@ class Attempt:
     _record: Record | None = None
     _tasks: WeakSet[Any] | None = None
     owner: object = None  # The task or thread of the handler, once that has begun.
+    job: Any = None  # Its Job or PlainJob, while it runs.
+    returned: tuple[Any] | None = None  # What the handler has returned, once it has.
+    in_main_thread: ClassVar["Attempt | None"] = None  # The plain handler that has this process to itself.
+    earlier_threads: Sequence[threading.Thread] = ()  # For such a handler: those that it has not started.
 
     def __init__(self, claim: dict[str, Any], definition: Definition, request: Request, draining: threading.Event) -> None:
         self.claim, self.definition, self.draining, self._request = claim, definition, draining, request
@@ -126,6 +130,9 @@ class Attempt:
         self.stopped: futures.Future[Reason] = futures.Future()
         self.unrecorded_steps: set[str] = set()  # Their bodies have begun, and the ledger does not have their ends.
         self.has_ended = False
+        self.process = os.getpid()
+        self.sends: dict[bytes, int] = {}  # For keys.py: the jobs that it has made outside of branches and steps.
+        self.step_errors: dict[str, BaseException] = {}  # What the steps that have failed for good in this attempt have raised.
         self.grace_seconds = 2.0  # How long a handler that must stop still waits for the record of a step.
         self.step_grace_seconds = STEP_GRACE_SECONDS
         self.deferred: Reason | None = None  # Why it must stop, if steps with an undo have delayed that.
@@ -159,6 +166,10 @@ class Attempt:
         if self._tasks is None:
             self._tasks = WeakSet()
         return self._tasks
+
+    def step_key(self, name: str) -> str:
+        """The idempotency key of the step that has this name in the ledger."""
+        return str(self.claim["step_keys"].get(name, f"{self.claim['id']}/{name}{self.claim.get('step_key_suffix', '')}"))
 
     def keep(self, steps: Any) -> Any:
         """Several threads can come to their first step at once. They all get the same object."""
@@ -294,6 +305,15 @@ class Attempt:
             return {"log": lines, "log_offset": self._lines_logged - len(lines)} if lines else {}
 
 
+def running() -> Attempt | None:
+    """The attempt that this code belongs to. A task or a forked process can outlive its attempt, and keep the context."""
+    attempt = current.get()
+    # A new thread has no context. If the handler has the process to itself, we know all the same who has started it.
+    if attempt is None and (alone := Attempt.in_main_thread) and threading.current_thread() not in alone.earlier_threads:
+        attempt = alone
+    return attempt if attempt and not attempt.has_ended and attempt.process == os.getpid() else None
+
+
 class JobFacts:
     """What handlers and hooks know about their job."""
 
@@ -310,6 +330,35 @@ class JobFacts:
         self.attempt: int = attempt.claim["attempt"]
         self.subject: str | None = attempt.claim.get("subject")
         self.run: str | None = attempt.claim.get("run")
+        self.headers: Mapping[str, str] = attempt.claim.get("headers") or {}
+        """The texts that the sender has put beside the arguments. Children do not inherit them."""
+
+    @classmethod
+    def current(cls) -> Self:
+        """The job whose handler runs this code. Raises LookupError outside a handler."""
+        if (attempt := running()) is None:
+            advice = "in a thread of your own, pass the job; in a test, use testing.run"
+            raise LookupError(f"there is no current job, because this code does not run in a handler; {advice}")
+        if not isinstance(job := attempt.job, cls):
+            raise TypeError(
+                f"the handler of {attempt.claim['type']} has a {type(job).__name__}; call {type(job).__name__}.current()"
+            )
+        return job
+
+    @cached_property
+    def arguments(self) -> Mapping[str, Any]:
+        """The arguments by name, with their declared types. Those that the sender has left out are missing."""
+        try:
+            return self._attempt.definition.signature.decode(self._attempt.claim["payload"])
+        except BaseException as error:  # Validators can raise anything.
+            raise Failure(text(error), kind="permanent", code="payload.invalid") from error
+
+    @property
+    def output(self) -> Any:
+        """For a job hook: what the handler has returned. Raises LookupError if it has not returned."""
+        if self._attempt.returned is None:
+            raise LookupError(f"the handler of {self.id} has not returned; read `output` after the `yield` of your hook")
+        return self._attempt.returned[0]
 
     @property
     def tick(self) -> datetime | None:
@@ -332,9 +381,7 @@ class JobFacts:
         record = self._attempt.record
         if formerly is None:
             record.early_keys.add(name)
-        name = record.former_names.get(name) or record.resolve(name, formerly)
-        claim = self._attempt.claim
-        return str(claim["step_keys"].get(name, f"{self.id}/{name}{claim.get('step_key_suffix', '')}"))
+        return self._attempt.step_key(record.former_names.get(name) or record.resolve(name, formerly))
 
     def check(self) -> None:
         """Raises Stopped if the handler must stop. Call it in long computations."""

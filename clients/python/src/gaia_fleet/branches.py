@@ -50,6 +50,8 @@ class Scope:
         self.parent, self.step = parent, step
         self.attempt: Attempt | None = parent.attempt if parent else None
         self.owner: object = None  # The task or thread of a branch. Only that one can wait.
+        self.path: tuple[str | int, ...] = ()  # For a branch: the name of its group, and its place in that.
+        self.sends: dict[bytes, int] = {}  # For keys.py: the jobs that its code has made.
         self.endings: list[Ending] = []
         self.names: list[str] = []  # For a branch of a group: the steps and waits that it has reached, also in its own groups.
         self.must_stop = False
@@ -118,6 +120,7 @@ class Branches:
     def __init__(self, attempt: Attempt, notify: Callable[[], None]) -> None:
         self.root, self._notify = Scope(), notify
         self.root.attempt, self.root.owner, self.root.tasks = attempt, attempt.owner, attempt.tasks
+        self.root.sends = attempt.sends
         self.active = {self.root}  # The bodies in progress, and the branches that have not ended and do not await a group.
         self.holders: list[Scope] = []
         self.detained: list[Scope] = []  # They have parked where a guarded step may lie ahead, for example at a busy lock.
@@ -128,6 +131,13 @@ class Branches:
         """A thread that the handler starts has no context, and the task of a library can have that of another job."""
         scope = _current.get()
         return scope if scope and scope.attempt is self.root.attempt else self.root
+
+    def likeliest(self) -> Scope:
+        """As `here`. But a thread without a context belongs to the innermost step in progress, which may have started it."""
+        if (scope := _current.get()) and scope.attempt is self.root.attempt:
+            return scope
+        bodies = [one for one in self.active.copy() if one.step is not None and current.get() is None]
+        return max(bodies, key=lambda one: (len(list(one.lineage())), one.step), default=self.root)
 
     @property
     def ending(self) -> Ending | None:

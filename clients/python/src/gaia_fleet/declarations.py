@@ -2,26 +2,15 @@
 
 import re
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, Protocol, TypedDict, TypeVar, Unpack
+from typing import Any, Generic, TypedDict, TypeVar
 
 from .errors import StepError
-from .options import Options, members
+from .options import NewJob
 
-P = TypeVar("P")
 T = TypeVar("T")
-P_contra = TypeVar("P_contra", contravariant=True)
 T_contra = TypeVar("T_contra", contravariant=True)
-T_co = TypeVar("T_co", covariant=True)
 _MILLISECONDS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _PAUSES = {"exponential": (2,), "linear": (2,), "fixed": (1,), "schedule": range(1, 51)}
-
-
-class Child(Protocol[P_contra, T_co]):
-    """What `call` needs of a JobType."""
-
-    @property
-    def output(self) -> type[T_co]: ...
-    def document(self, parameters: P_contra, options: Options) -> dict[str, Any]: ...
 
 
 class StepOptions(TypedDict, total=False):
@@ -51,14 +40,15 @@ class Undo(Generic[T_contra]):
         self.body: Callable[[Any], Any] = body
         self.policy = retry_policy("an undo", {"attempts": attempts, "backoff": backoff})
         self.at_most_once = at_most_once
-        self.is_call = False  # Then `body` makes the document of the child.
+        self.is_call = False  # Then `body` makes the child.
 
     @staticmethod
-    def call(child: Child[P, Any], parameters: Callable[[T], P], **options: Unpack[Options]) -> "Undo[T]":
-        """An undo that calls a job. `parameters` makes that job's parameters from the result of the step."""
-        members(options)  # Refuses a wrong option now, and not when the job is cancelled.
-        undo: Undo[T] = Undo(parameters)
-        undo.body, undo.is_call = lambda result: child.document(parameters(result), options), True
+    def call(child: Callable[[T], NewJob[Any]]) -> "Undo[T]":
+        """An undo that calls a job. `child` makes it from the result of the step: `lambda payment: refund.new(payment.id)`."""
+        if hasattr(child, "using") or not callable(child):
+            raise StepError("step.invalid", "Undo.call needs a function that makes the job, such as refund.new")
+        undo: Undo[T] = Undo(child)
+        undo.is_call = True
         return undo
 
 

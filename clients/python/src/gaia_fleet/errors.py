@@ -4,7 +4,18 @@ from datetime import timedelta
 from typing import Any, Literal
 
 
-class FleetError(Exception):
+class _Copyable(BaseException):
+    """`pickle` and `copy` would call `__init__` with the message alone. So we make the copy without it."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _rebuild, (type(self), self.args), vars(self)
+
+
+def _rebuild(kind: type[BaseException], arguments: tuple[Any, ...]) -> BaseException:
+    return kind.__new__(kind, *arguments)
+
+
+class FleetError(_Copyable, Exception):
     """The fleet has refused a request. If `status` is 0 it has not answered, and the request may have had its effect.
 
     With the code `missing_grant`, `grant` is the grant that the token lacks, if the fleet has named it.
@@ -15,15 +26,20 @@ class FleetError(Exception):
         self.status, self.code, self.detail, self.grant = status, code, detail, grant
 
 
-class JobError(Exception):
-    """The job that you wait for has ended as `discarded`, `cancelled` or `indeterminate`."""
+class JobError(_Copyable, Exception):
+    """The job that you wait for has ended as `discarded`, `cancelled` or `indeterminate`.
 
-    def __init__(self, job: str, state: str, code: str, message: str) -> None:
+    If its handler has raised an exception, `code` is the name of that class, and `traceback` is the text from the worker.
+    """
+
+    def __init__(self, job: str, state: str, code: str, message: str, traceback: str | None = None) -> None:
         super().__init__(f"{job} is {state}: {message} ({code})")
-        self.job, self.state, self.code, self.message = job, state, code, message
+        self.job, self.state, self.code, self.message, self.traceback = job, state, code, message, traceback
+        if traceback:
+            self.add_note(f"In the worker:\n{traceback.rstrip()}")
 
 
-class Failure(Exception):
+class Failure(_Copyable, Exception):
     """Raise this to say how an attempt has failed.
 
     `transient` is retried. `throttled` is retried after `retry_after`, and uses no attempt. `permanent` is discarded.
@@ -49,7 +65,7 @@ class Failure(Exception):
         self.kind, self.code, self.retry_after = kind, code, retry_after
 
 
-class Snooze(Exception):
+class Snooze(_Copyable, Exception):
     """Raise this to run the job again later. It uses no attempt."""
 
     def __init__(self, duration: timedelta) -> None:
@@ -57,7 +73,7 @@ class Snooze(Exception):
         self.duration = duration
 
 
-class StepError(Exception):
+class StepError(_Copyable, Exception):
     """A step or another request of a handler cannot succeed. Unless you catch this, the job is discarded."""
 
     code = "error"  # For a subclass that does not call this `__init__`.
@@ -83,7 +99,7 @@ class CallFailed(StepError):
     """The child was discarded or cancelled."""
 
 
-class Busy(Exception):
+class Busy(_Copyable, Exception):
     """A lock or a limit was not available in time. Unless you catch this, the job runs again later, and uses no attempt."""
 
     def __init__(self, message: str, snooze: dict[str, Any]) -> None:
@@ -96,7 +112,7 @@ class Suspended(BaseException):
     """The branch cannot go on now: a wait is not over, a step must run again, or its group has stopped. Let this pass."""
 
 
-class Cancelled(BaseException):
+class Cancelled(_Copyable):
     """The job winds down, and the handler is replayed only to find its undos. No new step can run. Let this pass."""
 
     code = "cancelled"

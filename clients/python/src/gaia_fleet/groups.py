@@ -48,6 +48,7 @@ def _closing(codes: Sequence[Any]) -> Iterator[None]:
 class _Branch:
     def __init__(self, group: "_Group", index: int, code: Any) -> None:
         self.group, self.index, self.code, self.scope = group, index, code, Scope(group.scope)
+        self.scope.path = (group.name, index)
         self.output: Any = None
         self.error: BaseException | None = None
         self.has_ended = False

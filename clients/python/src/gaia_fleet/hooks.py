@@ -4,10 +4,11 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import partial
 from types import TracebackType
+from typing import Any
 
 from .attempt import JobFacts
 from .connection import log
-from .options import NewJob
+from .options import NewJob, checked, checked_headers
 
 Scope = AbstractContextManager[object]
 _NOTHING = nullcontext()
@@ -25,15 +26,15 @@ class Hooks:
         return _NOTHING
 
     def job(self, job: JobFacts) -> Scope:
-        """Around each attempt, in the thread or task of its handler."""
+        """Around each attempt, in the thread or task of its handler. See `job.arguments`, `job.headers` and `job.output`."""
         return _NOTHING
 
     def step(self, job: JobFacts, name: str) -> Scope:
         """Around the body of a step, in the thread or task that runs it. A recorded step has no body to run."""
         return _NOTHING
 
-    def send(self, new_job: NewJob) -> Scope:
-        """Around the sending of each job, child and schedule."""
+    def send(self, new_job: NewJob[Any]) -> Scope:
+        """Around the sending of each job, child and schedule. On entering, it can change `new_job.headers`."""
         return _NOTHING
 
 
@@ -42,9 +43,16 @@ def around(hooks: Sequence[Hooks], scope_of: Callable[[Hooks], Scope]) -> Scope:
     return _nested((hook, scope_of(hook)) for hook in hooks) if hooks else _NOTHING
 
 
-def around_send(hooks: Sequence[Hooks], jobs: Sequence[NewJob]) -> Scope:
-    """Enters the hooks for each job of one request."""
-    return _nested((hook, hook.send(job)) for job in jobs for hook in hooks) if hooks else _NOTHING
+@contextmanager
+def around_send(hooks: Sequence[Hooks], jobs: Sequence[NewJob[Any]]) -> Iterator[None]:
+    """Enters the hooks for each job of one request. Read the documents inside it, because hooks can change them."""
+    for job in jobs:
+        checked(job)
+    with _nested((hook, hook.send(job)) for job in jobs for hook in hooks) if hooks else _NOTHING:
+        for job in jobs:
+            if "headers" in job.document and not checked_headers(job.headers):
+                del job.document["headers"]
+        yield
 
 
 @contextmanager

@@ -10,14 +10,13 @@ from typing import Any, TypeAlias, TypeVar, TypeVarTuple, Unpack, cast, overload
 
 from . import groups, threads, values
 from .attempt import Attempt, JobFacts
-from .declarations import Child, StepOptions, Undo
+from .declarations import StepOptions, Undo
 from .errors import Busy, FleetError, StepError, Stopped
 from .hooks import Hooks, around_send
-from .options import Dependency, NewJob, Options, milliseconds
+from .options import Dependency, NewJob, milliseconds
 from .runtimes import Runtime, Tasks, Threads, finish
 from .steps import Steps
 
-P = TypeVar("P")
 T = TypeVar("T")
 U = TypeVar("U")
 V = TypeVar("V")
@@ -128,18 +127,14 @@ class PlainJob(JobFacts):
     def call(
         self,
         name: str,
-        child: Child[P, T],
-        parameters: P,
+        child: NewJob[T],
         *,
-        key: str | None = None,
         undo: Undoing[T] = None,
         formerly: str | None = None,
         inserted: bool = False,
-        **options: Unpack[Options],
     ) -> T:
-        """Enqueues a child with the `options`, and waits for its output."""
-        document = child.document(parameters, options)
-        return cast(T, finish(self._steps.call(name, document, child.output, key, undo, formerly, inserted)))
+        """Enqueues a child, such as `ship.new(7)`, and waits for its output."""
+        return cast(T, finish(self._steps.call(name, child, undo, formerly, inserted)))
 
     @overload
     def all(self, name: str, a: Callable[[], T], b: Callable[[], U], /, *, formerly: str | None = None) -> tuple[T, U]: ...
@@ -193,8 +188,10 @@ class PlainJob(JobFacts):
         """Declares that a deploy has removed this step or wait. Call it where the step was."""
         finish(self._steps.removed(name))
 
-    def enqueue(self, jobs: Sequence[NewJob], *, after: Sequence[Dependency] = (), before: Dependency | None = None) -> list[str]:
-        """Enqueues children that wait for `after`, and returns their ids. Give them the same keys in every attempt.
+    def enqueue(
+        self, jobs: Sequence[NewJob[Any]], *, after: Sequence[Dependency] = (), before: Dependency | None = None
+    ) -> list[str]:
+        """Enqueues children that wait for `after`, and returns their ids. If you give them keys, repeat those in every attempt.
 
         They start only when this job has succeeded or waits in a step.
         `before` names a job that waits for this one, and must wait for the children too.
@@ -356,17 +353,13 @@ class Job(JobFacts):
     async def call(
         self,
         name: str,
-        child: Child[P, T],
-        parameters: P,
+        child: NewJob[T],
         *,
-        key: str | None = None,
         undo: Undoing[T] = None,
         formerly: str | None = None,
         inserted: bool = False,
-        **options: Unpack[Options],
     ) -> T:
-        document = child.document(parameters, options)
-        return cast(T, await self._steps.call(name, document, child.output, key, undo, formerly, inserted))
+        return cast(T, await self._steps.call(name, child, undo, formerly, inserted))
 
     @overload
     async def all(self, name: str, a: Branch[T], b: Branch[U], /, *, formerly: str | None = None) -> tuple[T, U]: ...
@@ -403,7 +396,7 @@ class Job(JobFacts):
         await self._steps.removed(name)
 
     async def enqueue(
-        self, jobs: Sequence[NewJob], *, after: Sequence[Dependency] = (), before: Dependency | None = None
+        self, jobs: Sequence[NewJob[Any]], *, after: Sequence[Dependency] = (), before: Dependency | None = None
     ) -> list[str]:
         return await self._tasks.blocking(partial(self._plain.enqueue, jobs, after=after, before=before))
 

@@ -29,24 +29,24 @@ def check(schema: dict[str, Any], core_schema: Any) -> None:
         inner = _contained(name, definitions)
         if name in inner and any(_has_mark(definitions[one]) for one in inner):
             raise TypeError(f"{name} contains itself, so the fleet cannot check its paths and names; put them in a list")
-    parts = list(_objects(core_schema))
+    parts = list(objects(core_schema))
     aliases = [part["validation_alias"] for part in parts if part.get("validation_alias")]
     takes_names = any(part.get("validate_by_name") or part.get("populate_by_name") for part in parts)
     if any(takes_names or not isinstance(alias, str) for alias in aliases):
         raise TypeError("a member has several spellings, so the fleet cannot check its paths and names; give it only one")
 
 
-def _objects(node: Any) -> Iterator[dict[str, Any]]:
+def objects(node: Any) -> Iterator[dict[str, Any]]:
     if isinstance(node, dict):
         yield node
         node = list(node.values())
     if isinstance(node, list | tuple):
         for item in node:
-            yield from _objects(item)
+            yield from objects(item)
 
 
 def _has_mark(schema: Any) -> bool:
-    return any(isinstance(word := part.get("format"), str) and word.startswith("gaia-") for part in _objects(schema))
+    return any(isinstance(word := part.get("format"), str) and word.startswith("gaia-") for part in objects(schema))
 
 
 def _contained(name: str, definitions: dict[str, Any]) -> set[str]:
@@ -54,7 +54,7 @@ def _contained(name: str, definitions: dict[str, Any]) -> set[str]:
     found: set[str] = set()
     waiting = [name]
     while waiting:
-        references = [part.get("$ref") for part in _objects(definitions[waiting.pop()])]
+        references = [part.get("$ref") for part in objects(definitions[waiting.pop()])]
         new = {one.rpartition("/")[2] for one in references if isinstance(one, str)} & definitions.keys() - found
         found |= new
         waiting += new

@@ -1,13 +1,14 @@
 """The options of a job, and the document that the fleet gets."""
 
 import math
-from collections.abc import Sequence
-from dataclasses import KW_ONLY, dataclass, field
+from collections.abc import Mapping, Sequence
+from copy import deepcopy
+from dataclasses import KW_ONLY, dataclass, field, replace
 from datetime import datetime, timedelta
-from typing import Any, Literal, TypedDict
+from typing import Any, Generic, Literal, TypedDict, TypeVar, cast
 
-from .values import OWN_CLASS
-
+R_co = TypeVar("R_co", covariant=True)
+_SECOND = timedelta(seconds=1)
 Dependency = str | dict[str, Any]
 """The id of a job that must succeed first, or the result of `always` or `on_failure`."""
 
@@ -15,6 +16,7 @@ Dependency = str | dict[str, Any]
 class Options(TypedDict, total=False):
     """The fleet refuses an option that does not apply, such as `delay` for a child or a schedule."""
 
+    headers: Mapping[str, str]
     subject: str
     run: str
     priority: int
@@ -44,17 +46,29 @@ def on_failure(job: str) -> Dependency:
 
 
 @dataclass(frozen=True)
-class NewJob:
-    """A job that is not sent yet. `JobType.new` makes one."""
+class NewJob(Generic[R_co]):
+    """One job that is not sent yet, with the output R. `JobType.new` makes it. If you send it twice, it runs once."""
 
     document: dict[str, Any]
-    parameters_type: Any = field(default=OWN_CLASS, repr=False, compare=False)
-    output_type: Any = field(default=Any, repr=False, compare=False)
+    """The job as the HTTP API takes it."""
+    job_type: Any = field(default=None, repr=False, compare=False)  # A JobType. Its module imports this one.
+    arguments: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    """The arguments by name, as they were passed."""
+    has_own_key: bool = field(default=True, repr=False, compare=False)
+
+    @property
+    def type(self) -> str:
+        return str(self.document["type"])
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """A send hook can change them."""
+        return cast(dict[str, str], self.document.setdefault("headers", {}))
 
     @property
     def id(self) -> str:
         """SUBSYSTEM/KEY."""
-        return f"{self.document['type'].partition('.')[0]}/{self.document['key']}"
+        return f"{self.type.partition('.')[0]}/{self.document['key']}"
 
     @property
     def is_direct(self) -> bool:
@@ -68,15 +82,46 @@ class NewJob:
 
 @dataclass(frozen=True)
 class Schedule:
-    """For `Fleet.job`, with the arguments of `JobType.schedule`. `name` defaults to the type without its version."""
+    """For `Fleet.job`, with the options of `Fleet.schedule`. `arguments` has those of the handler, by name."""
 
-    every: str
-    parameters: Any = field(default_factory=dict)
+    every: str | timedelta
+    arguments: Mapping[str, Any] = field(default_factory=dict)
     _: KW_ONLY
     name: str | None = None
     zone: str = "UTC"
     catch_up: Literal["skip", "last", "all"] = "last"
     overlap: Literal["allow", "skip", "wait"] = "allow"
+
+    def __post_init__(self) -> None:
+        if not isinstance(self.every, str | timedelta):
+            raise TypeError("'every' must be a cron expression, such as '*/5 * * * *', or a timedelta")
+        if isinstance(self.every, timedelta) and (self.every < _SECOND or self.every % _SECOND):
+            raise ValueError("the interval of a schedule must be a whole number of seconds, and at least 1")
+        if not isinstance(self.arguments, Mapping):
+            raise TypeError("a schedule takes the handler's arguments by name, as in Schedule('@daily', {'pages': 2})")
+
+    def name_for(self, job_type: str) -> str:
+        return job_type.rpartition(".")[0] if self.name is None else self.name
+
+    def applied_to(self, job: NewJob[R_co]) -> NewJob[R_co]:
+        if checked(job).has_own_key:
+            raise TypeError("a schedule makes the keys of its jobs; leave out `key`, and give the schedule a `name`")
+        every = self.every if isinstance(self.every, str) else f"@every {self.every // _SECOND}s"
+        cron = {"every": every, "zone": self.zone, "catch_up": self.catch_up, "overlap": self.overlap}
+        return replace(job, document=deepcopy(job.document) | {"key": self.name_for(job.type), "cron": cron})
+
+
+def checked(job: NewJob[R_co]) -> NewJob[R_co]:
+    if not isinstance(job, NewJob):
+        raise TypeError(f"this needs a job with its arguments, such as resize.new(7), and not a {type(job).__name__}")
+    return job
+
+
+def checked_headers(headers: object) -> dict[str, str]:
+    """Returns a copy. The fleet checks their number and their size."""
+    if not isinstance(headers, Mapping) or not all(isinstance(text, str) for pair in headers.items() for text in pair):
+        raise TypeError("the names and values of 'headers' must be texts, such as {'tenant': str(tenant.id)}")
+    return dict(headers)
 
 
 def milliseconds(duration: timedelta) -> int:
@@ -91,7 +136,9 @@ def members(options: Options) -> dict[str, Any]:
             raise TypeError(f"'{name}' is not an option of a job; use one of {', '.join(Options.__annotations__)}")
         if name == "after" and not (isinstance(value, list | tuple) and all(isinstance(one, str | dict) for one in value)):
             raise TypeError("'after' must be a list of job ids, such as [first.id, always(second.id)]")
-        if name == "expires_at":
+        if name == "headers":
+            found[name] = checked_headers(value)
+        elif name == "expires_at":
             if not isinstance(value, datetime) or value.utcoffset() is None:
                 raise TypeError("'expires_at' must be a datetime with a time zone")
             found[name] = value.isoformat()

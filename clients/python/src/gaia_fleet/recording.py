@@ -127,7 +127,7 @@ class _Recorder(Connection):
         delay = body["delay_ms"] if "delay_ms" in body else milliseconds(datetime.fromisoformat(body["at"]) - datetime.now(UTC))
         document["delay_ms"] = max(0, delay)
 
-    def enqueue(self, job: NewJob, transaction: Any) -> str:
+    def enqueue(self, job: NewJob[Any], transaction: Any) -> str:
         if _is_a(transaction, "sqlalchemy.orm", "Session", "scoped_session"):
             transaction = transaction.connection()
         if _is_a(transaction, "sqlalchemy", "Connection"):
@@ -142,7 +142,7 @@ class _Recorder(Connection):
             return self._add(job)
         raise _wrong_kind(transaction)
 
-    async def enqueue_async(self, job: NewJob, transaction: Any) -> str:
+    async def enqueue_async(self, job: NewJob[Any], transaction: Any) -> str:
         if _is_a(transaction, "sqlalchemy.ext.asyncio", "AsyncSession", "async_scoped_session"):
             transaction = await transaction.connection()
         if _is_a(transaction, "sqlalchemy.ext.asyncio", "AsyncConnection"):
@@ -153,7 +153,7 @@ class _Recorder(Connection):
             return self._add(job)
         raise _wrong_kind(transaction)
 
-    def _add(self, job: NewJob, on_rollback: Callable[[Callable[[], None]], None] | None = None) -> str:
+    def _add(self, job: NewJob[Any], on_rollback: Callable[[Callable[[], None]], None] | None = None) -> str:
         """Answers as `gaia.enqueue` does. A repeat has added nothing, so its rollback removes nothing."""
         is_new = self.sent.add(job.document) == "queued"
 

@@ -10,8 +10,9 @@ from typing import Any
 from . import threads
 from .attempt import Attempt, JobFacts, Outcome
 from .errors import Snooze, StepError, Suspended
-from .fleet import Fleet, JobType
+from .fleet import Fleet
 from .hooks import Hooks, Scope
+from .job_types import JobType
 
 RunAttempt = Callable[[Attempt, Sequence[Hooks], threads.Start], Awaitable[Outcome]]
 
@@ -42,7 +43,7 @@ class _Replay(Hooks):
 
 
 async def check_record(
-    code: Fleet | JobType[Any, Any],
+    code: Fleet | JobType[..., Any],
     record: Mapping[str, Any] | str,
     upstream: Callable[[dict[str, Any]], Any],
     run_attempt: RunAttempt,

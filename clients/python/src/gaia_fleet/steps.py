@@ -13,7 +13,8 @@ import itertools
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass, field
+from copy import deepcopy
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from types import SimpleNamespace
@@ -29,7 +30,7 @@ from .declarations import Undo, check_options, retry_policy
 from .errors import Cancelled, Failure, StepError, StepFailed, Stopped, Suspended
 from .holds import Holds
 from .hooks import Hooks, around, around_send
-from .options import NewJob, milliseconds
+from .options import NewJob, checked, milliseconds
 from .record import DONE, UNDO, Registration, Step, check_name, has_ended
 from .runtimes import Condition, Runtime, result_of
 
@@ -111,7 +112,7 @@ class Steps:
         if not undo.is_call:
             body = Body(name, partial(undo.body, result), None, not undo.at_most_once, undo.policy)
             return await self._run(job, root, body)
-        step = await self.runtime.blocking(partial(self._send_call, name, undo.body(result), None, {}))
+        step = await self.runtime.blocking(partial(self._send_call, name, checked(undo.body(result)), {}))
         if step["state"] == "waiting":
             await self.park(root, WAITING)
         return step
@@ -282,7 +283,8 @@ class Steps:
         if step["state"] == "retrying":
             inside.park(Ending(Rank.RETRY, failed("transient", code, message, step=name), error))
             return None
-        if step["state"] == "failed":  # The handler does not get this error, so only the log has its traceback.
+        if step["state"] == "failed":  # The handler does not get this error, so we keep it for the job's record.
+            self.attempt.step_errors[name] = raised
             log.warning("the step '%s' of %s has failed for good: %s", name, self.attempt.claim["id"], message, exc_info=raised)
         return step
 
@@ -306,17 +308,16 @@ class Steps:
         send = partial(self.ask, "signal", signal=signal, within_ms=None if within is None else milliseconds(within))
         return await self._wait("signal", name, kind, send, formerly, is_inserted)
 
-    async def call(
-        self, name: str, document: dict[str, Any], kind: Any, key: str | None, undo: Any, formerly: str | None, is_inserted: bool
-    ) -> Any:
-        send = partial(self._send_call, document=document, key=key, undo=self._undo_member(undo))
-        return await self._wait("call", name, kind, send, formerly, is_inserted, undo)
+    async def call(self, name: str, child: NewJob[Any], undo: Any, formerly: str | None, is_inserted: bool) -> Any:
+        send = partial(self._send_call, child=checked(child), undo=self._undo_member(undo))
+        return await self._wait("call", name, child.job_type.output, send, formerly, is_inserted, undo)
 
-    def _send_call(self, name: str, document: dict[str, Any], key: str | None, undo: dict[str, str]) -> Step:
-        child = NewJob(document | {"key": f"call/{self.attempt.claim['id']}/{name}" if key is None else key})
+    def _send_call(self, name: str, child: NewJob[Any], undo: dict[str, str]) -> Step:
+        if not child.has_own_key:
+            child = replace(child, document=deepcopy(child.document) | {"key": f"call/{self.attempt.claim['id']}/{name}"})
         with around_send(self._hooks, [child]):
             # The hooks see the default key, but only the fleet can give a job that name.
-            document = {member: value for member, value in child.document.items() if member != "key" or key is not None}
+            document = {member: value for member, value in child.document.items() if member != "key" or child.has_own_key}
             return self.ask("call", name, job=document, **undo)
 
     async def _wait(

@@ -5,6 +5,7 @@ import sys
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
+from copy import deepcopy
 from dataclasses import asdict, dataclass, field
 from datetime import datetime, timedelta
 from functools import partial
@@ -13,16 +14,17 @@ from typing import Any, Generic, TypedDict, TypeVar, Unpack, cast
 from . import runner, strays, threads, values
 from .attempt import Attempt, JobFacts, Outcome
 from .errors import FleetError, JobError, StepError, Stopped
-from .fleet import Fleet, JobType
+from .fleet import Fleet
 from .hooks import Hooks
 from .job import Upstream, WithoutOutput
+from .job_types import JobType
+from .options import NewJob, checked
 from .record import DONE, UNDO
 from .recording import Sent, collecting
 from .replays import ReplayError, check_record
 from .simulation import Clock, Row, SentSignal, Table, excess
 
 __all__ = ["ReplayError", "Result", "Sent", "recording", "replay", "replay_async", "run", "run_async"]
-P = TypeVar("P")
 R = TypeVar("R")
 Signal = tuple[str, object] | tuple[str, object, timedelta]
 CLAIMS_MAX = 1000  # Without a step that ends.
@@ -66,8 +68,6 @@ class Result(Generic[R]):
 class Scenario(TypedDict, total=False):
     """What a job meets in a test."""
 
-    key: str
-    subject: str | None
     signals: Sequence[Signal]
     """Names with payloads. A third value says how long after the job's start the signal arrives."""
     calls: Mapping[str, object]
@@ -95,20 +95,20 @@ class Scenario(TypedDict, total=False):
     """An operator gives up the job if it is discarded, so that it undoes its steps."""
 
 
-def run(job_type: JobType[P, R], parameters: P, **scenario: Unpack[Scenario]) -> Result[R]:
-    """Runs a job until it has ended. Waits and pauses take no time.
+def run(job: NewJob[R], **scenario: Unpack[Scenario]) -> Result[R]:
+    """Runs a job, such as `order.new(17)`, until it has ended. Waits and pauses take no time. The default key is `test`.
 
     Plain handlers and the plain bodies of steps run in this thread, one at a time. So they see the test's transaction.
     """
-    return _block("run", partial(_Job(job_type, **scenario).run, parameters))
+    return _block("run", _start(job, scenario).run)
 
 
-async def run_async(job_type: JobType[P, R], parameters: P, **scenario: Unpack[Scenario]) -> Result[R]:
+async def run_async(job: NewJob[R], **scenario: Unpack[Scenario]) -> Result[R]:
     """Does what `run` does, in the caller's event loop."""
-    return await _in_loop(partial(_Job(job_type, **scenario).run, parameters))
+    return await _in_loop(_start(job, scenario).run)
 
 
-def replay(code: Fleet | JobType[Any, Any], record: Mapping[str, Any] | str, *, upstream: Sequence[Upstream] = ()) -> str | None:
+def replay(code: Fleet | JobType[..., Any], record: Mapping[str, Any] | str, *, upstream: Sequence[Upstream] = ()) -> str | None:
     """Replays the output of `gaia job steps KEY --record` against your handler. It runs no body of a step, and sends nothing.
 
     Returns the name of the next step or wait, or None if there is none. Raises ReplayError if a deploy would stop that job.
@@ -117,7 +117,7 @@ def replay(code: Fleet | JobType[Any, Any], record: Mapping[str, Any] | str, *, 
 
 
 async def replay_async(
-    code: Fleet | JobType[Any, Any], record: Mapping[str, Any] | str, *, upstream: Sequence[Upstream] = ()
+    code: Fleet | JobType[..., Any], record: Mapping[str, Any] | str, *, upstream: Sequence[Upstream] = ()
 ) -> str | None:
     """Does what `replay` does, in the caller's event loop."""
     return await _in_loop(partial(check_record, code, record, partial(_upstream_jobs, upstream), _run_attempt))
@@ -133,14 +133,19 @@ def recording(fleet: Fleet) -> AbstractContextManager[Sent]:
     def run_sent(job: dict[str, Any], signals: list[tuple[str, Any]], upstream: list[Upstream]) -> Upstream:
         if _has_running_loop():
             raise RuntimeError("`result` would block the event loop; in async code, write `await handle.result_async()`")
-        kit = _Job(fleet.type(job["type"]), job["key"], job.get("subject"), signals=signals, upstream=upstream)
-        result = _block("run", partial(kit.run, job["payload"]))
+        result = _block("run", _Job(fleet, job, signals=signals, upstream=upstream).run)
         if result.output_error is not None:
             return WithoutOutput(result.id, result.output_error)
         error = {"code": result.error.code, "message": result.error.message} if result.error else None
+        if error and result.error and result.error.traceback:
+            error["traceback"] = result.error.traceback
         return Upstream(result.id, result.state, result.data, error)
 
     return collecting(fleet, run_sent)
+
+
+def _start(job: NewJob[Any], scenario: Scenario) -> "_Job":
+    return _Job(checked(job).job_type.fleet, job.document | ({} if job.has_own_key else {"key": "test"}), **scenario)
 
 
 def _block(name: str, work: Callable[[threads.Start], Awaitable[R]]) -> R:
@@ -233,9 +238,8 @@ class _CancelInStep(Hooks):
 class _Job:
     """Does for one job what the server does."""
 
-    job_type: JobType[Any, Any]
-    key: str = "test"
-    subject: str | None = None
+    fleet: Fleet
+    document: dict[str, Any]
     signals: Sequence[Signal] = ()
     calls: Mapping[str, object] = field(default_factory=dict)
     upstream: Sequence[Upstream] = ()
@@ -250,14 +254,13 @@ class _Job:
     start_time: datetime | None = None
     give_up: bool = False
     clock: Clock = field(default_factory=Clock)
-    payload: Any = None
 
     def __post_init__(self) -> None:
         if not all(isinstance(job, Upstream) for job in self.upstream):
             raise TypeError("'upstream' must be a list such as [Upstream('shop/fetch-1', 'succeeded', {'id': 1})]")
-        if (name := self.job_type.name) not in self.job_type.fleet.definitions:
+        if (name := self.document["type"]) not in self.fleet.definitions:
             raise AssertionError(f"{name} has no handler here; if a job calls it, give its output in `calls`")
-        self.definition = self.job_type.fleet.definitions[name]
+        self.definition = self.fleet.definitions[name]
         self.has_deadline = self.deadline_at is not None or self.deadline_after is not None
         if self.has_deadline and (self.cancel_at or self.cancel_after):
             raise TypeError("a job is stopped only once; give either 'cancel_…' or 'deadline_…'")
@@ -270,15 +273,17 @@ class _Job:
         timed = [(one[0], one[1], one[2] if len(one) == 3 else timedelta(0)) for one in self.signals]
         signals = [SentSignal(name, values.encode(values.OWN_CLASS, payload, name), at) for name, payload, at in timed]
         signals.sort(key=lambda signal: signal.at)
-        self.table = Table(self.clock, signals, self.definition.description["max_attempts"] or 10, self.note_end)
+        attempts_max = self.document.get("max_attempts") or self.definition.description["max_attempts"] or 10
+        self.table = Table(self.clock, signals, attempts_max, self.note_end)
         self.refusals, self.retries = list(self.busy), list(self.retry)
-        self.result: Result[Any] = Result(f"{name.partition('.')[0]}/{self.key}", self.job_type.output)
+        self.result: Result[Any] = Result(NewJob(self.document).id, self.definition.signature.output)
         self.attempt: Attempt | None = None  # The one that runs.
         self.cause: BaseException | None = None
         self.ends_as: tuple[str, str, str] | None = None  # A state, a code and a message. The job waits for children and undos.
         self.is_due, self.is_undoing, self.has_replayed = True, False, False
         self.token = self.idle_claims = 0
         self.was_refused = True  # It has never run, or its last attempt has failed with a permanent error.
+        self.traceback: str | None = None
         self.lock = threading.RLock()
 
     @property
@@ -290,9 +295,8 @@ class _Job:
         """Whether it has failed without steps, and may have had its effect. A call with an undo is then in doubt."""
         return self.result.state in ("discarded", "cancelled") and not self.table.rows and not self.was_refused
 
-    async def run(self, parameters: object, start: threads.Start) -> Result[Any]:
+    async def run(self, start: threads.Start) -> Result[Any]:
         result = self.result
-        self.payload = values.encode(self.job_type.parameters, parameters, "parameters")
         while True:
             if await self.advance(start):
                 continue
@@ -306,7 +310,8 @@ class _Job:
                 f"{result.id} is {result.state}, and was not cancelled at '{name}'; it has {list(self.table.rows)}"
             )
         result.steps, result.skipped_time = self.table.documents(), self.clock.now
-        result.record = {"id": result.id, "type": self.job_type.name, "payload": self.payload, "steps": self.table.documents()}
+        given: dict[str, Any] = {name: self.document[name] for name in ("type", "payload", "headers") if name in self.document}
+        result.record = {"id": result.id, **given, "steps": self.table.documents()}
         return result
 
     def next_time(self) -> timedelta | None:
@@ -354,15 +359,15 @@ class _Job:
         return has_moved
 
     def begin_call(self, row: Row) -> None:
-        job, fleet = row.call or {}, self.job_type.fleet
+        job, fleet = row.call or {}, self.fleet
         if row.name not in self.calls:
-            key, subject = job.get("key", f"call/{self.result.id}/{row.name}"), job.get("subject", self.subject)
-            row.child = _Job(fleet.type(job["type"]), key, subject, clock=self.clock, payload=job["payload"])
+            inherited = {name: self.document.get(name) for name in ("subject", "run")}
+            row.child = _Job(fleet, {"key": f"call/{self.result.id}/{row.name}"} | inherited | job, clock=self.clock)
         elif isinstance(answer := self.calls[row.name], Exception):
             self.end_call(row, answer)
         else:
             child = fleet.definitions.get(job["type"])
-            self.end_call(row, values.encode(child.output if child else values.OWN_CLASS, answer, f"calls.{row.name}"))
+            self.end_call(row, values.encode_result(child.signature.output if child else Any, answer, f"calls.{row.name}"))
 
     def end_call(self, row: Row, answer: object) -> None:
         if isinstance(answer, Exception):
@@ -387,13 +392,13 @@ class _Job:
         self.token, self.idle_claims = self.token + 1, self.idle_claims + 1
         if self.idle_claims > CLAIMS_MAX:
             raise AssertionError(f"{result.id} has not ended after {CLAIMS_MAX} claims")
-        claim = {"id": result.id, "key": self.key, "type": self.job_type.name, "token": self.token, "attempt": result.attempts}
-        claim |= {"payload": self.payload, "subject": self.subject, "steps": table.documents()}
+        claim = {name: deepcopy(self.document.get(name)) for name in ("key", "type", "payload", "headers", "subject", "run")}
+        claim |= {"id": result.id, "token": self.token, "attempt": result.attempts, "steps": table.documents()}
         claim |= {"idempotency_key": result.id, "step_keys": {}, "max_attempts": table.attempts_max}
         claim |= {"undo_reason": self.ends_as[2]} if self.ends_as else {}
         self.attempt = attempt = Attempt(claim, self.definition, self.request, threading.Event())
         attempt.step_grace_seconds = 0  # The scenario says whether the step ends in time.
-        outcome = await _run_attempt(attempt, [*self.job_type.fleet.hooks, _CancelInStep(self)], start)
+        outcome = await _run_attempt(attempt, [*self.fleet.hooks, _CancelInStep(self)], start)
         self.attempt, self.is_due = None, False
         result.progress = attempt.progress or result.progress
         if (
@@ -409,7 +414,7 @@ class _Job:
         for row in table.having("waiting"):
             row.rows_when_awaited = len(table.rows)
         if self.ends_as is None:
-            self.cause = attempt.error
+            self.cause, self.traceback = attempt.error, outcome.members.get("traceback")
         self.settle(outcome, attempt)
         if any(row.name == self.cancel_at for row in table.having("waiting")):
             self.cancel_at = None
@@ -474,7 +479,7 @@ class _Job:
 
     def cancel(self) -> None:
         if self.ends_as is None and self.result.state == "scheduled":
-            self.is_undoing, self.cause = True, None
+            self.is_undoing, self.cause, self.traceback = True, None, None
             if self.has_deadline:
                 self.begin_to_end("discarded", "deadline", "the job did not finish before its deadline")
             else:
@@ -516,5 +521,5 @@ class _Job:
     def end(self, state: str, code: str, message: str) -> None:
         self.result.state = state
         if state != "succeeded":
-            self.result.error = JobError(self.result.id, state, code, message)
+            self.result.error = JobError(self.result.id, state, code, message, self.traceback)
             self.result.error.__cause__ = self.cause

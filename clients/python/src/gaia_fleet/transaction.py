@@ -23,7 +23,7 @@ _RANGES = {
 _OTHER_DATABASE = "the transaction is not in the fleet's database; connect to that one, or send without `transaction`"
 
 
-def enqueue(job: NewJob, transaction: Any) -> object:
+def enqueue(job: NewJob[Any], transaction: Any) -> object:
     """Returns the answer of `gaia.enqueue`: `scheduled` or `duplicate`."""
     if _is_a(transaction, "sqlalchemy.orm", "Session", "scoped_session"):
         transaction = transaction.connection()
@@ -48,7 +48,7 @@ def enqueue(job: NewJob, transaction: Any) -> object:
         return _only_value(cursor.fetchone())
 
 
-async def enqueue_async(job: NewJob, transaction: Any) -> object:
+async def enqueue_async(job: NewJob[Any], transaction: Any) -> object:
     if _is_a(transaction, "sqlalchemy.ext.asyncio", "AsyncSession", "async_scoped_session"):
         transaction = await transaction.connection()
     if _is_a(transaction, "sqlalchemy.ext.asyncio", "AsyncConnection"):
@@ -110,13 +110,13 @@ def _statement(placeholder: str) -> str:
     return f"select gaia.enqueue_json({placeholder})"
 
 
-def _parameter(job: NewJob) -> str:
+def _parameter(job: NewJob[Any]) -> str:
     """The whole job is one text. So neither the driver nor the application's codecs convert its values."""
     for name, value in job.document.items():
         if name in _RANGES:
             least, most = _RANGES[name]
             if isinstance(value, bool) or not isinstance(value, int) or not least <= value <= most:
                 raise ValueError(f"'{name}' must be a whole number from {least} to {most}")
-        elif name not in ("payload", "after") and not isinstance(value, str):
+        elif name not in ("payload", "after", "headers") and not isinstance(value, str):
             raise ValueError(f"'{name}' must be a string")
     return to_json(job.document | {"traceparent": traces.traceparent()}).decode()

@@ -1,7 +1,8 @@
 """Converts between Python values and JSON with Pydantic.
 
 Every value that leaves this process passes through `encode`. It reads its own JSON again, as the receiver will,
-and refuses the value unless the same one comes back. No error quotes a value, because it can be a secret.
+and refuses the value unless the same one comes back. Only a result is converted where no type is declared, because its work
+is done. No error quotes a value, because it can be a secret.
 """
 
 import copy
@@ -17,13 +18,13 @@ from datetime import datetime, time
 from decimal import Decimal
 from functools import lru_cache
 from types import GenericAlias, NoneType, new_class
-from typing import Any, NewType, cast, get_args, get_origin, get_type_hints, is_typeddict
+from typing import Any, Literal, NewType, cast, get_args, get_origin, get_type_hints, is_typeddict
 
 import pydantic
 import pydantic_core
 import typing_extensions
 
-from . import schemas
+from . import marks, schemas
 
 DEPTH_MAX = 200  # Pydantic reads no deeper JSON.
 RESULT_DEPTH_MAX = 97  # The fleet reads 100 levels, and the request with an output uses three of them.
@@ -37,20 +38,29 @@ _MISSING = object()
 _NUMBER = re.compile(r'"(?:[^"\\]++|\\.)*+"|([0-9]+)')  # It skips strings.
 
 
-def encode(kind: Any, value: Any, place: str, depth_max: int = DEPTH_MAX) -> Any:
+def encode(kind: Any, value: Any, place: str) -> Any:
     """Returns a `kind` as JSON data. Raises ValueError if `decode` would not make the same value of it."""
-    if kind is OWN_CLASS:
-        kind = type(value)
+    return _encode(type(value) if kind is OWN_CLASS else kind, value, place, DEPTH_MAX, converts=False)
+
+
+def encode_result(kind: Any, value: Any, place: str) -> Any:
+    """As `encode`, for what a handler or a step has returned. Where `kind` allows anything, it converts as Pydantic does."""
+    if kind is Any and value is not None:
+        return _convert(value, place)
+    return _encode(kind, value, place, RESULT_DEPTH_MAX, converts=True)
+
+
+def _encode(kind: Any, value: Any, place: str, depth_max: int, converts: bool) -> Any:
     if value is None and kind in (NoneType, Any):
         return None
     if type(value) is dict and not value and kind in _OBJECTS:
         return {}
-    data = _dump(kind, value, place, depth_max)
+    data = _dump(_adapter(kind), value, place, depth_max)
     try:
         arrived = decode(kind, data, place)
     except ValueError as error:
         raise ValueError(f"{error}; send a value of the declared type, and exclude no member from its JSON") from None
-    _compare(value, arrived, place)
+    _compare(value, arrived, place, converts and _allows_anything(_adapter(kind)))
     return data
 
 
@@ -79,12 +89,23 @@ def check(kind: Any) -> None:
         _adapter(kind)
 
 
-def _dump(kind: Any, value: Any, place: str, depth_max: int) -> Any:
-    adapter, parts = _adapter(kind), list(_walk(value, place, depth_max))
+def _convert(value: Any, place: str) -> Any:
+    return _dump(None, value, place, RESULT_DEPTH_MAX)
+
+
+def _dump(adapter: pydantic.TypeAdapter[Any] | None, value: Any, place: str, depth_max: int) -> Any:
+    """Without an adapter, the classes of the value decide."""
+    parts = list(_walk(value, place, depth_max))
     try:
-        ordered = _with_sorted_sets(value, [part for _, part in parts if type(part) in _SORTED])
-        # A part that does not fit its type needs no warning, because `encode` then finds it and names its place.
-        data = adapter.dump_python(ordered, mode="json", by_alias=True, round_trip=True, warnings=False, fallback=lambda _: None)
+        if adapter is None:
+            data = pydantic_core.to_jsonable_python(_prepared(value, parts, {}))
+        else:
+            models = [part for _, part in parts if isinstance(part, pydantic.BaseModel)]
+            needed = {id(one): names for one in models if (names := _needed_although_unset(one, _has_union(adapter)))}
+            # A part that does not fit its type needs no warning, because `encode` then finds it and names its place.
+            lenient: dict[str, Any] = {"warnings": False, "fallback": lambda _: None}
+            prepared = _prepared(value, parts, needed)
+            data = adapter.dump_python(prepared, mode="json", by_alias=True, round_trip=True, exclude_unset=True, **lenient)
         text = json.dumps(data, allow_nan=False)
         if not 0 < sys.get_int_max_str_digits() <= 4300 and any(len(digits) > 4300 for digits in _NUMBER.findall(text)):
             raise ValueError("other processes read no int of more than 4,300 digits; send a str")
@@ -114,7 +135,7 @@ def _validate(adapter: pydantic.TypeAdapter[Any], text: str) -> Any:
     return adapter.validate_json(text)
 
 
-def _members(value: Any) -> Mapping[Any, Any] | None:
+def members_of(value: Any) -> Mapping[Any, Any] | None:
     """The parts of a container by name, key or index. The items of a set are their own keys."""
     if isinstance(value, dict):
         return value
@@ -144,19 +165,28 @@ def _walk(value: Any, place: str, depth_max: int) -> Iterator[tuple[str, Any]]:
         if isinstance(part, Iterator):
             raise ValueError(f"{at} is an iterator, which can be read only once; make a list of it")
         yield at, part
-        if (members := _members(part)) is not None:
+        if (members := members_of(part)) is not None:
             if depth > depth_max:
                 raise ValueError(f"{place} is nested more than {depth_max} levels deep, or contains itself")
             waiting += [(_place(at, part, key), item, depth + 1) for key, item in members.items() if type(item) not in _PLAIN]
 
 
-def _compare(sent: Any, arrived: Any, place: str) -> None:
-    """Raises ValueError at the first difference. `==` is not enough: it takes True for 1, and a class can redefine it."""
+def _compare(sent: Any, arrived: Any, place: str, converts: bool = False) -> None:
+    """Raises ValueError at the first difference. With `converts`, a part can also arrive as its JSON data."""
+    try:
+        _compare_parts(sent, arrived, place, converts)
+    except ValueError:
+        if not converts or not _is_same(_convert(sent, place), arrived):
+            raise
+
+
+def _compare_parts(sent: Any, arrived: Any, place: str, converts: bool) -> None:
+    """`==` is not enough: it takes True for 1, and a class can redefine it."""
     if type(sent) is int and type(arrived) is float and sent == arrived:
         return  # For Python's type checkers, an int is a valid float.
     if type(sent) is not type(arrived):
         raise ValueError(f"{place} is {_name(sent)}, but would arrive as {_name(arrived)}; {_advice(sent, arrived)}")
-    if (members := _members(sent)) is None:
+    if (members := members_of(sent)) is None:
         if isinstance(sent, datetime | time) and sent.tzinfo and sent.tzinfo.utcoffset(None) is None:
             raise ValueError(
                 f"{place} would lose its time zone, because JSON keeps only the offset; send value.astimezone(datetime.UTC), "
@@ -165,7 +195,7 @@ def _compare(sent: Any, arrived: Any, place: str) -> None:
         if sent != arrived or (isinstance(sent, Decimal) and str(sent) != str(arrived)):
             raise ValueError(f"{place} would arrive with another value; {_advice(sent, arrived)}")
         return
-    others = _members(arrived) or {}
+    others = members_of(arrived) or {}
     keys = {key: key for key in others}
     for key, item in members.items():
         if key in keys and _is_same_plain(key, keys[key]) and _is_same_plain(item, others[key]):
@@ -174,7 +204,7 @@ def _compare(sent: Any, arrived: Any, place: str) -> None:
         if key not in keys:
             raise ValueError(f"{at} would be lost or renamed; declare it, or the type of the keys, as in dict[int, str]")
         _compare(key, keys[key], f"the key of {at}")
-        _compare(item, others[key], at)
+        _compare(item, others[key], at, converts)
     if len(others) != len(members):
         raise ValueError(f"{place} would arrive with more members; check its validators and its defaults")
 
@@ -198,7 +228,7 @@ def _advice(sent: Any, arrived: Any) -> str:
         return f"convert it to {_name(arrived)}, or declare {_name(sent)} as its type"
     if dataclasses.is_dataclass(sent) or isinstance(sent, pydantic.BaseModel):
         return f"declare {_name(sent)} as its type, and give each class of a union a tag, such as kind: Literal['refund']"
-    return "declare its exact type in place of Any or a union, or convert it to the declared type"
+    return "declare its exact type in place of Any, a union or no annotation, or convert it to the declared type"
 
 
 class _SortedSet(set[Any]):
@@ -218,12 +248,61 @@ def _sort_key(item: Any) -> bytes:
     return pydantic_core.to_json(item, bytes_mode="hex", serialize_unknown=True)
 
 
-def _with_sorted_sets(value: Any, sets: list[Any]) -> Any:
-    """The order of a set differs between processes, but a repeated send must have the same payload."""
-    copies: dict[int, Any] = {}  # `deepcopy` takes these in place of the originals.
+def _prepared(value: Any, parts: list[tuple[str, Any]], needed: dict[int, set[str]]) -> Any:
+    """Returns a copy whose sets are sorted, and in whose models the `needed` fields count as set.
+
+    The order of a set differs between processes, but a repeated send must have the same payload.
+    """
+    sets = [part for _, part in parts if type(part) in _SORTED]
+    if not sets and not needed:
+        return value
+    copies: dict[int, Any] = {}  # `deepcopy` takes these in place of the originals, and adds its own.
     for one in reversed(sets):
         copies[id(one)] = _SORTED[type(one)](copy.deepcopy(item, copies) for item in one)
-    return copy.deepcopy(value, copies) if sets else value
+    prepared = copy.deepcopy(value, copies)
+    for model, names in needed.items():
+        copies[model].model_fields_set.update(names)
+    return prepared
+
+
+def _needed_although_unset(model: pydantic.BaseModel, needs_tags: bool) -> set[str]:
+    """A field that was not set stays out of the JSON, unless the receiver could not restore it, or needs it to choose a class."""
+    needed = set()
+    for name, field in type(model).model_fields.items():
+        if name not in model.model_fields_set and name in vars(model):
+            is_tag = get_origin(field.annotation) is Literal and len(get_args(field.annotation)) == 1
+            if (is_tag and needs_tags) or not _is_default(field, vars(model)[name]):
+                needed.add(name)
+    return needed
+
+
+def _is_default(field: pydantic.fields.FieldInfo, value: Any) -> bool:
+    """A factory such as `uuid4` gives another value each time. And code can change a default in place, as with `append`."""
+    if field.default_factory is None:
+        return _is_same(field.default, value)
+    if isinstance(value, pydantic.BaseModel):
+        is_untouched = not value.model_fields_set and not _needed_although_unset(value, needs_tags=False)
+        return field.default_factory is type(value) and is_untouched
+    is_container = type(value) in (list, dict, set, frozenset, tuple)
+    return is_container and not field.default_factory_takes_validated_data and _is_same(cast(Any, field.default_factory)(), value)
+
+
+def _is_same(one: Any, other: Any) -> bool:
+    try:
+        _compare(one, other, "")
+    except ValueError:
+        return False
+    return True
+
+
+@lru_cache(maxsize=1024)
+def _has_union(adapter: pydantic.TypeAdapter[Any]) -> bool:
+    return any(part.get("type") in ("union", "tagged-union") for part in marks.objects(adapter.core_schema))
+
+
+@lru_cache(maxsize=1024)
+def _allows_anything(adapter: pydantic.TypeAdapter[Any]) -> bool:
+    return any(part.get("type") == "any" for part in marks.objects(adapter.core_schema))
 
 
 def _adapter(kind: Any) -> pydantic.TypeAdapter[Any]:

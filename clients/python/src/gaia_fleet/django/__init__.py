@@ -12,7 +12,7 @@ from django.core.exceptions import ImproperlyConfigured
 from ..fleet import Fleet
 from .connections import ConnectionHooks
 
-_SETTINGS = ("URL", "TOKEN", "RETRY_FOR")
+_SETTINGS = ("URL", "TOKEN", "SUBSYSTEM", "RETRY_FOR")
 
 
 def _make_fleet() -> Fleet:

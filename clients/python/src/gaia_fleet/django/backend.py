@@ -68,7 +68,7 @@ class FleetBackend(BaseTaskBackend):
         payload = {"task": task.module_path, "args": result.args, "kwargs": result.kwargs}
         # A job with a delay goes to the ledger, and not through the broker. So `get_result` finds it at once.
         delay = max(timedelta(seconds=(task.run_after or now).timestamp() - now.timestamp()), timedelta(milliseconds=1))
-        fleet.type(_TYPE.format(queue=task.queue_name)).send(payload, key=key, priority=int(task.priority), delay=delay)
+        fleet.type(_TYPE.format(queue=task.queue_name)).using(key=key, priority=int(task.priority), delay=delay).send(**payload)
         signals.task_enqueued.send(type(self), task_result=result)
         return result
 
@@ -101,7 +101,7 @@ class FleetBackend(BaseTaskBackend):
         for queue in sorted(self.queues):
             fleet.job(_TYPE.format(queue=queue), **options)(self._run)
 
-    def _run(self, payload: dict[str, Any], job: PlainJob) -> Any:
+    def _run(self, job: PlainJob, /, **payload: Any) -> Any:
         """Runs a task of django.tasks."""
         task, now = _find(payload["task"]).using(backend=self.alias, queue_name=job.id.partition("/")[0]), timezone.now()
         workers = [socket.gethostname()] * job.attempt  # Django counts the attempts by this list.

@@ -35,8 +35,8 @@ def finished(result: Any) -> Any:
 def test_handlers_see_the_rows_of_a_test_and_leave_its_transaction_open() -> None:
     Booking.objects.all().delete()
     Booking.objects.create(cents=700)
-    assert testing.run(report, {}).output == [1, 1, 1, 1]
-    assert testing.run(audit, {}).output[2:] == [1, 2, 2]
+    assert testing.run(report.new()).output == [1, 1, 1, 1]
+    assert testing.run(audit.new()).output[2:] == [1, 2, 2]
     assert Booking.objects.count() == 1
 
 
@@ -44,11 +44,11 @@ def test_handlers_see_the_rows_of_a_test_and_leave_its_transaction_open() -> Non
 def test_a_job_exists_only_after_the_commit() -> None:
     Booking.objects.all().delete()
     with pytest.raises(ValueError, match="atomic"):
-        report.send({}, key="outside", transaction=connection)
+        report.using(key="outside", transaction=connection).send()
     for key in ("dropped", "kept"):
         with transaction.atomic():
             Booking.objects.create(cents=700)
-            job = report.send({}, key=key, transaction=connection)
+            job = report.using(key=key, transaction=connection).send()
             transaction.set_rollback(key == "dropped")
     assert job.result(PATIENCE) == [1, 1, 1, 1]
     assert fleet.handle(f"{SUBSYSTEM}/dropped").record() is None
@@ -89,4 +89,4 @@ def test_unknown_results_and_paths_that_are_not_tasks_are_refused() -> None:
             book.get_result(wrong)
     payload = {"task": "os.getpid", "args": [], "kwargs": {}}
     with pytest.raises(Exception, match="there is no task os"):
-        fleet.type(f"{SUBSYSTEM}.django-task.v1").send(payload, key="attack", attempts=1).result(PATIENCE)
+        fleet.type(f"{SUBSYSTEM}.django-task.v1").using(key="attack", attempts=1).send(**payload).result(PATIENCE)

@@ -30,7 +30,7 @@ async def count_async() -> int:
 
 
 @fleet.job(f"{SUBSYSTEM}.report.v1", attempts=1)
-async def report(params: dict[str, bool], job: Job) -> list[int]:
+async def report(job: Job, **params: bool) -> list[int]:
     first = await count_async()
     if params.get("together"):
         await all_slots.wait()
@@ -38,7 +38,7 @@ async def report(params: dict[str, bool], job: Job) -> list[int]:
 
 
 @fleet.job(f"{SUBSYSTEM}.audit.v1", attempts=1)
-def audit(params: dict[str, int], job: PlainJob) -> list[int]:
+def audit(job: PlainJob) -> list[int]:
     counts = [job.step("first", count), asyncio.run(count_async())]
     counts += [job.step(f"row {row.id}", count) for row in Booking.objects.iterator(chunk_size=1)]
     with transaction.atomic():
@@ -49,7 +49,7 @@ def audit(params: dict[str, int], job: PlainJob) -> list[int]:
 
 
 @fleet.job(f"{SUBSYSTEM}.leak.v1", attempts=1)
-def leak(params: dict[str, int], job: PlainJob) -> None:
+def leak(job: PlainJob) -> None:
     transaction.atomic().__enter__()
     Booking.objects.create(cents=1)
 
