@@ -27,7 +27,7 @@ from .fleet import Fleet
 from .hooks import Hooks, around
 from .interrupts import SIGNAL, Interrupter
 from .logs import restore_logging
-from .loop import Loop, Running, note_programs, running
+from .loop import Loop, Running, note_programs, running_job
 from .system import or_exit, start_thread
 
 TICK_SECONDS = 0.2  # How often progress and log lines go to the supervisor.
@@ -234,7 +234,7 @@ class Child:
     # A message costs more than a short job. So outcomes wait while other jobs that share the process are about to begin.
 
     def begin(self, job: Running) -> None:
-        running.set(job)
+        running_job.set(job)
         with self.lock:
             self.not_begun -= 1
             if self.updates and not self.not_begun:

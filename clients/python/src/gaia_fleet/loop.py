@@ -52,7 +52,7 @@ class Running:
         return weakref.WeakSet()
 
 
-running: ContextVar[Running | None] = ContextVar("running", default=None)
+running_job: ContextVar[Running | None] = ContextVar("running_job", default=None)
 
 
 def note_programs() -> None:
@@ -62,7 +62,7 @@ def note_programs() -> None:
     @wraps(create)
     def create_and_note(program: Any, *arguments: Any, **options: Any) -> None:
         create(program, *arguments, **options)
-        if job := running.get():
+        if job := running_job.get():
             job.programs.add(program)
 
     subprocess.Popen.__init__ = create_and_note  # type: ignore[method-assign, assignment]
@@ -73,9 +73,9 @@ class _Executor(futures.ThreadPoolExecutor):
 
     def submit(self, function: Callable[..., T], /, *arguments: Any, **keywords: Any) -> futures.Future[T]:
         executor: Any = super()
-        if (job := running.get()) and len(job.threads) >= SHARED_THREADS_PER_JOB:
+        if (job := running_job.get()) and len(job.threads) >= SHARED_THREADS_PER_JOB:
             executor = job.executor = job.executor or futures.ThreadPoolExecutor()
-        (context := Context()).run(running.set, job)
+        (context := Context()).run(running_job.set, job)
         future: futures.Future[T] = executor.submit(context.run, partial(function, *arguments, **keywords))
         if job:
             job.threads.append(future)
@@ -85,7 +85,7 @@ class _Executor(futures.ThreadPoolExecutor):
 
 def _make_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
     task = asyncio.Task(coroutine, loop=loop, **options)
-    if job := running.get():
+    if job := running_job.get():
         job.tasks.add(task)
     return task
 
