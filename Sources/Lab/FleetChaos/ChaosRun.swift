@@ -205,7 +205,7 @@ package struct ChaosRun: Sendable {
                 let isAlone = index < ChaosOptions.sessions
                 command = [python, "-m", "gaia_fleet", "worker", "chaos_worker:fleet", "--grace=1s"]
                 command.append(isAlone ? "--types=pulled.*,*-alone.v1" : "--types=pulled.*,*-shared.v1")
-                command.append(isAlone ? "--process-per-job" : "--max-memory=80MiB")
+                command += ["--max-memory=30MiB", "--processes=3"] + (isAlone ? [] : ["--threads=4"])
                 settings.merge(["GAIA_URL": urls[0], "CHAOS_MARK": Self.mark]) { $1 }
             }
             sessions.append(try await supervisor("session-\(index + 1)", command, settings))

@@ -12,13 +12,14 @@ import socket
 import subprocess
 import threading
 import time
+from contextlib import suppress
 from datetime import timedelta
 from urllib.parse import urlsplit
 
-from gaia_fleet import Failure, Fleet, Job, PlainJob
-from gaia_fleet.system import resident_bytes
+from gaia_fleet import Failure, Fleet, Job, PlainJob, Stopped
+from gaia_fleet.system import private_bytes
 
-LEAK_BYTES = 100 << 20  # Above the worker's --max-memory, and below the checker's limit for a process.
+LEAK_BYTES = 90 << 20  # Above a new process and the worker's --max-memory together, and below the checker's limit for a process.
 fleet = Fleet()
 leaked: list[object] = []
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
@@ -104,12 +105,14 @@ def start_program(mark: socket.socket) -> None:
 
 def hang(job: PlainJob, nonce: str) -> None:
     start_program(begin_unruly(nonce, job, "attempt"))
+    with suppress(Stopped):
+        threading.Event().wait()
     threading.Event().wait()
 
 
 def leak(job: PlainJob, nonce: str) -> None:
     begin_unruly(nonce, job, "effect")
-    while resident_bytes(os.getpid()) < LEAK_BYTES:
+    while private_bytes(os.getpid()) < LEAK_BYTES:
         leaked.append(b"x" * (1 << 20))
 
 
@@ -118,7 +121,7 @@ def crash(job: PlainJob, nonce: str) -> None:
     ctypes.string_at(0)
 
 
-# One worker gives each job a process, and the jobs of the other share one. Each selects its types with --types.
+# One worker has the default pool, and the other has threads. Each selects its types with --types.
 for mode in ("alone", "shared"):
     fleet.job(f"unruly.hang-{mode}.v1", attempts=1, timeout=timedelta(seconds=2))(hang)
     fleet.job(f"unruly.leak-{mode}.v1")(leak)

@@ -9,7 +9,7 @@ import os
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from decimal import Decimal
@@ -19,7 +19,7 @@ from typing import Annotated, Any, cast
 
 from pydantic import AfterValidator
 
-from gaia_fleet import CallFailed, Failure, Fleet, Job, JobFacts, PlainJob, SignalTimedOut, Snooze
+from gaia_fleet import CallFailed, Failure, Fleet, Job, JobFacts, PlainJob, SignalTimedOut, Snooze, Stopped
 
 fleet = Fleet()
 SUBSYSTEM, FOLDER = os.environ.get("TEST_SUBSYSTEM", "shop"), Path(os.environ.get("TEST_FOLDER", ""))
@@ -119,6 +119,9 @@ def wait_at_gate(job: JobFacts, how: str = "") -> int:
     with running(job.key):
         if how == "frozen" and not is_open():
             ctypes.PyDLL(None).system(f"until [ -e {FOLDER}/gate ] || ! kill -0 $PPID; do sleep 0.05; done".encode())
+        with suppress(Stopped):
+            while how == "deaf" and not is_open():
+                time.sleep(0.01)
         while not is_open():
             if how == "checks":
                 job.check()

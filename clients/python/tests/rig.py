@@ -187,7 +187,9 @@ class Rig:
         return self.servers.plain | own | {"TEST_SUBSYSTEM": self.subsystem, "TEST_FOLDER": str(self.folder)}
 
     def worker(self, *options: str, fleet: str = "handlers:fleet", folder: Path = Path(__file__).parent) -> Process:
-        process = self.processes.start([sys.executable, "-m", "gaia_fleet", "worker", fleet, *options], self.environment, folder)
+        """It has one process, unless the options say otherwise."""
+        command = [sys.executable, "-m", "gaia_fleet", "worker", fleet, "--processes=1", *options]
+        process = self.processes.start(command, self.environment, folder)
         until(lambda: " is worker " in self.processes.log(process) or process.poll() is not None)
         return process
 

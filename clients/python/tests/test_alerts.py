@@ -240,7 +240,7 @@ def test_throughput_alerts_when_work_stops_but_not_when_producers_send_less_or_a
     rig = fleet.rig
     job_type, succeeded = f"{rig.subsystem}.plain.v1", f'subsystem:gaia_succeeded_jobs:increase10m{{subsystem="{rig.subsystem}"}}'
     fleet.start_web()
-    rig.worker("--slots", "4")
+    rig.worker("--threads", "4")
     rig.open()
     prometheus = fleet.watch()
 

@@ -29,8 +29,8 @@ def connections(rig: Rig) -> int:
     return len(rig.sql("select from pg_stat_activity where application_name = %s", rig.subsystem))
 
 
-def test_ten_slots_work_with_a_pool_of_twelve(rig: Rig) -> None:
-    worker = start_worker(rig, "--slots", "10", TEST_POOL="1")
+def test_ten_threads_work_with_a_pool_of_twelve(rig: Rig) -> None:
+    worker = start_worker(rig, "--processes", "1", "--threads", "10", TEST_POOL="1")
     rig.sql(f"insert into {rig.subsystem}_booking (cents) values (1), (2) returning id")
     reports = [rig.send("report", {"together": True}, key=f"report {number}") for number in range(30)]
     assert [job.result(PATIENCE) for job in reports] == [[2] * 4] * 30
@@ -42,7 +42,7 @@ def test_ten_slots_work_with_a_pool_of_twelve(rig: Rig) -> None:
 
 @pytest.mark.long
 def test_no_connection_or_transaction_outlives_its_job(rig: Rig) -> None:
-    start_worker(rig, "--slots", "1")
+    start_worker(rig, "--processes", "1", "--slots", "1")
     until(lambda: connections(rig) == 0)
     for name, output in [("leak", None), ("audit", [0, 0, 1, 1]), ("report", [0] * 4)]:
         assert rig.send(name, key=name).result(PATIENCE) == output

@@ -31,7 +31,7 @@ def lose_children(rig: Rig) -> None:
 
 
 def test_a_handler_enqueues_its_lost_children_again(own: Rig) -> None:
-    own.worker("--slots", "4")
+    own.worker("--threads", "4")
     jobs = [own.send("plan", {"jobs": 1}, "plain"), own.send("plan-async", {}, "async")]
     jobs += [own.send("plan", {"jobs": 1, "in_step": True}, "step")]
     own.wait_for("enqueued", 3)

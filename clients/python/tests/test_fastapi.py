@@ -20,7 +20,7 @@ def start(rig: Rig, *arguments: str, is_ready: str) -> None:
 
 @pytest.fixture(autouse=True)
 def worker(rig: Rig) -> None:
-    start(rig, "gaia_fleet", "worker", "fastapi_project:fleet", "--slots", "1", is_ready=" is worker ")
+    start(rig, "gaia_fleet", "worker", "fastapi_project:fleet", "--processes", "1", is_ready=" is worker ")
 
 
 def test_one_request_enqueues_in_its_transaction_and_another_waits_for_a_result(rig: Rig) -> None:

@@ -134,7 +134,7 @@ def test_a_pause_that_a_handler_asks_for_uses_no_attempt(rig: Rig, how: str) -> 
 def test_a_batch_runs_each_job_once_although_some_outputs_are_too_large(rig: Rig) -> None:
     echo, sizes = rig.fleet.type(f"{rig.subsystem}.echo.v1"), {100: 2_000_000, 200: 10_000_000}
     jobs = rig.fleet.send([echo.using(key=str(number)).new(bytes=sizes.get(number, 1)) for number in range(300)])
-    rig.worker("--slots", "100")
+    rig.worker("--threads", "100")
     for number, job in enumerate(jobs):
         assert ended(job) == ("succeeded", 1, ["output.unstorable"] if number in sizes else [])
     assert sorted(map(int, rig.events())) == list(range(300))
@@ -175,7 +175,7 @@ def test_a_wait_lets_the_steps_beside_it_finish(rig: Rig) -> None:
 
 @pytest.mark.parametrize("parts", [3, pytest.param(510, marks=pytest.mark.long)])
 def test_a_job_reads_the_results_of_all_its_parts(rig: Rig, parts: int) -> None:
-    rig.worker("--slots", "100")
+    rig.worker("--threads", "100")
     rig.send("fan", {"parts": parts}, run=rig.subsystem)
     assert rig.fleet.handle(f"{rig.subsystem}/sum").result(PATIENCE) == sum(range(parts))
     assert rig.fleet.run(rig.subsystem).show()["run"]["jobs"] == parts + 2

@@ -17,11 +17,15 @@ import pytest
 import urllib3
 from rig import PATIENCE, Process, Rig, ended, free_port, record, until
 
-from gaia_fleet import Handle, command, health, pool
+from gaia_fleet import Handle, command, health, pool, slots
 
 
 def start(rig: Rig, *options: str) -> Process:
     return rig.worker("--grace", "200ms", *options, fleet="unruly:fleet")
+
+
+def start_shared(rig: Rig, *options: str) -> Process:
+    return start(rig, "--threads", "10", *options)
 
 
 def start_changed(rig: Rig, code: str, *options: str) -> Process:
@@ -29,13 +33,6 @@ def start_changed(rig: Rig, code: str, *options: str) -> Process:
     imports = f"import sys\nsys.path.append({str(Path(__file__).parent)!r})\nfrom unruly import *\n"
     (rig.folder / "app.py").write_text(imports + textwrap.dedent(code))
     return rig.worker(*options, fleet="app:fleet", folder=rig.folder)
-
-
-def pool_with(process: pool.Process, wanted: int) -> pool.Pool:
-    server = Mock(events=threading.Event().wait, begun=bytearray(5))
-    made = pool.Pool(server, pool.Limits(slots=5, processes=wanted, jobs_per_process=9, memory_bytes=None, grace_seconds=9))
-    made.processes.append(process)
-    return made
 
 
 def is_alive(pid: int) -> bool:
@@ -57,14 +54,13 @@ def wait_for_log(rig: Rig, worker: Process, text: str) -> None:
     until(lambda: text in rig.processes.log(worker))
 
 
-def test_hung_handlers_wait_for_their_neighbour_while_the_worker_goes_on_and_are_then_killed(rig: Rig) -> None:
-    worker = start(rig, "--slots", "2")
+def test_a_hung_thread_waits_for_its_neighbour_and_is_then_killed(rig: Rig) -> None:
+    worker = start_shared(rig)
     good = rig.send("once", {"how": "checks"})
     rig.wait_for("start")
     hung = rig.send("brief", {"how": "hang", "program": "session"}, key="hung", group="g", group_failure="skip")
     behind = rig.send("echo", key="behind", group="g", group_failure="skip")
     wait_for_log(rig, worker, f"the handler of {hung.id} does not stop (timeout); it waits for {good.id},")
-    assert ended(rig.send("brief", {"how": "hang"}, key="later")) == ("discarded", 1, ["timeout"])
     assert (record(hung)["state"], "behind" in rig.events()) == ("running", False)
     rig.open()
     behind.result(PATIENCE)
@@ -73,29 +69,29 @@ def test_hung_handlers_wait_for_their_neighbour_while_the_worker_goes_on_and_are
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("slots", [4, 100])
-def test_a_flood_of_hung_handlers_beside_a_long_job_does_not_stop_the_worker(rig: Rig, slots: int) -> None:
-    start(rig, "--slots", str(slots))
+def test_a_flood_of_hung_handlers_beside_a_long_job_does_not_stop_the_worker(rig: Rig) -> None:
+    start(rig, "--processes", "3", "--preload")
     long = rig.send("plain", {"how": "checks"})
     rig.wait_for("start")
     brief = rig.fleet.type(f"{rig.subsystem}.brief.v1")
-    hung = rig.fleet.send([brief.using(key=str(number)).new(how="hang") for number in range(slots + 8)])
+    hung = rig.fleet.send([brief.using(key=str(number)).new(how="hang") for number in range(8)])
     until(lambda: len(rig.events()) > len(hung))
     rig.send("echo", key="meanwhile").result(PATIENCE)
     rig.open()
     assert ended(long) == ("succeeded", 1, [])
     assert {ended(job)[:2] for job in hung} == {("discarded", 1)}
-    assert ("overlap" in rig.events(), rig.events().count("start") == 1) == (False, slots < 100)
+    assert ("overlap" in rig.events(), rig.events().count("start") == 1) == (False, True)
 
 
 def test_a_crash_uses_only_the_attempts_of_the_job_that_causes_it(rig: Rig) -> None:
-    worker = start(rig)
+    worker = start_shared(rig, "--preload")
     good, once = rig.send("plain", {"how": "checks"}), rig.send("once", {"how": "checks"}, key="once")
     step = rig.send("steps", {"how": "checks", "repeatable": False}, key="step")
     rig.wait_for("start", 3)
     bad = rig.send("bad", {"how": "segfault", "program": "group"}, key="bad")
-    assert ended(bad) == ("discarded", 1, ["crash", "crash"])
+    assert ended(once)[0] == "indeterminate"
     rig.open()
+    assert ended(bad) == ("discarded", 1, ["crash", "crash"])
     assert [ended(job)[:2] for job in (good, once, step)] == [("succeeded", 1), ("indeterminate", 1), ("indeterminate", 1)]
     until(lambda: not is_alive(program(rig, "bad")))
     wait_for_log(rig, worker, f"ERROR gaia_fleet: attempt 1 of {bad.id} failed: its process has died of signal 11")
@@ -103,7 +99,7 @@ def test_a_crash_uses_only_the_attempts_of_the_job_that_causes_it(rig: Rig) -> N
 
 @pytest.mark.long
 def test_another_worker_knows_that_the_jobs_of_a_crash_must_run_alone(rig: Rig) -> None:
-    first = start(rig)
+    first = start_shared(rig)
     good = rig.send("plain", {"how": "checks"})
     rig.wait_for("start")
     bad = rig.send("bad", {"how": "segfault", "gate": "crash"}, key="bad")
@@ -113,7 +109,7 @@ def test_another_worker_knows_that_the_jobs_of_a_crash_must_run_alone(rig: Rig) 
     rig.open("crash")
     assert first.wait(PATIENCE) == 0
     assert re.search(f"ERROR .*{bad.id}.* has died of signal 11", rig.processes.log(first))
-    second = start(rig)
+    second = start_shared(rig, "--processes", "2")
     assert ended(bad) == ("discarded", 1, ["crash", "crash"])
     rig.open()
     assert ended(good) == ("succeeded", 1, ["crash"])
@@ -121,7 +117,7 @@ def test_another_worker_knows_that_the_jobs_of_a_crash_must_run_alone(rig: Rig) 
 
 
 def test_a_job_sees_no_context_of_another_and_its_traceback_survives_dict_config(rig: Rig) -> None:
-    worker = start(rig, "--slots", "1")
+    worker = start(rig)
     names = ("context", "async-context", "executor-context")
     jobs = [rig.send(name, key=f"{name}-{number}") for name in names for number in range(2)]
     assert [job.result(PATIENCE) for job in jobs] == ["nobody"] * 6
@@ -131,7 +127,7 @@ def test_a_job_sees_no_context_of_another_and_its_traceback_survives_dict_config
 
 @pytest.mark.long
 def test_a_process_is_replaced_after_some_jobs_or_above_its_memory_and_leaves_its_hooks(rig: Rig) -> None:
-    worker = start(rig, "--max-jobs", "3", "--max-memory", "140MiB")
+    worker = start(rig, "--max-jobs", "3", "--max-memory", "100MiB")
     ways = ["return", "return", "return", "leak", "return"]
     pids = [rig.send("bad", {"how": how}, key=str(number)).result(PATIENCE) for number, how in enumerate(ways)]
     assert [pids.index(pid) for pid in pids] == [0, 0, 0, 3, 4]
@@ -142,7 +138,7 @@ def test_a_process_is_replaced_after_some_jobs_or_above_its_memory_and_leaves_it
 
 @pytest.mark.long
 def test_with_a_process_for_each_job_no_good_job_loses_an_attempt(rig: Rig) -> None:
-    worker = start(rig, "--process-per-job", "--slots", "6")
+    worker = start(rig, "--max-jobs", "1", "--processes", "6", "--preload")
     long = rig.send("once", {"how": "checks"})
     good: list[Handle[Any]] = []
     bad: dict[str, tuple[Handle[Any], str]] = {}
@@ -162,7 +158,7 @@ def test_with_a_process_for_each_job_no_good_job_loses_an_attempt(rig: Rig) -> N
 
 @pytest.mark.long
 def test_a_worker_goes_on_when_all_its_slots_hang(rig: Rig) -> None:
-    start(rig, "--slots", "4", "--processes", "2")
+    start(rig, "--threads", "2", "--processes", "2")
     hung = [rig.send("brief", {"how": "hang"}, key=str(number)) for number in range(8)]
     assert [ended(job)[:2] for job in hung] == [("discarded", 1)] * 8
     rig.send("echo").result(PATIENCE)
@@ -170,7 +166,7 @@ def test_a_worker_goes_on_when_all_its_slots_hang(rig: Rig) -> None:
 
 @pytest.mark.long
 def test_jobs_are_spread_over_the_processes(rig: Rig) -> None:
-    start(rig, "--processes", "2")
+    start_shared(rig, "--processes", "2")
     until(lambda: len(children(rig)) == 2)
     rig.send("echo", key="ready").result(PATIENCE)
     good = rig.send("once", {"how": "checks"})
@@ -188,8 +184,10 @@ def test_a_cancelled_job_ends_only_with_its_programs_and_threads(rig: Rig, name:
     rig.wait_for("k")
     job.cancel()
     assert ended(job)[0] == "cancelled"
-    assert f"with {job.id}, because a handler does not stop" in rig.processes.log(worker)
-    until(lambda: name == "block" or not is_alive(program(rig, "k")))
+    if name == "block":
+        assert f"with {job.id}, because a handler does not stop" in rig.processes.log(worker)
+    else:
+        assert not is_alive(program(rig, "k"))
 
 
 @pytest.mark.long
@@ -253,7 +251,7 @@ def test_handlers_and_programs_do_not_outlive_the_lease_of_their_supervisor(rig:
 @pytest.mark.long
 def test_a_worker_serves_chosen_types_and_is_healthy_only_while_it_can_run_them(rig: Rig) -> None:
     def status() -> int:
-        return urllib3.request("GET", f"http://127.0.0.1:{port}/health", timeout=PATIENCE).status
+        return urllib3.request("GET", f"http://127.0.0.1:{port}/readyz", timeout=PATIENCE).status
 
     port = free_port()
     rig.open("refuse")
@@ -321,30 +319,15 @@ def test_a_reload_watches_all_but_libraries_and_broken_links(tmp_path: Path, mon
 
 
 @pytest.mark.long
-def test_a_worker_that_drains_gives_back_the_jobs_that_wait_for_a_process(rig: Rig) -> None:
-    worker = start(rig, "--process-per-job", "--drain", "10m")
+def test_a_worker_claims_nothing_while_its_process_starts(rig: Rig) -> None:
+    worker = start(rig, "--max-jobs", "1")
     until(lambda: children(rig))
     rig.open("hang")
     rig.send("echo", key="first").result(PATIENCE)
     job = rig.send("once", {"how": "checks"})
-    until(lambda: record(job)["state"] == "running")
-    worker.terminate()
     until(lambda: record(job)["state"] == "queued")
-
-
-def test_a_worker_takes_no_jobs_if_its_last_process_retires_while_starts_are_paused() -> None:
-    children = pool_with(process := pool.Process(Mock(), kill_at=float("inf"), heard_at=1), wanted=2)
-    children.restart_seconds = 600
-    children.postpone_starts()
-    assert children.can_start
-    children.retire(process)
-    children.start([slot := pool.Slot({"id": "a", "token": 1}, pool.Rules({}, False, 9), 0)])
-    assert (children.can_start, slot.is_running) == (False, False)
-
-
-def test_a_process_that_is_no_longer_needed_keeps_its_time_to_start() -> None:
-    pool_with(process := pool.Process(Mock(), kill_at=float("inf")), wanted=0).dispatch()
-    assert (process.is_retiring, process.kill_at) == (True, float("inf"))
+    worker.terminate()
+    assert (worker.wait(PATIENCE), record(job)["state"], record(job).get("claimed_at")) == (0, "queued", None)
 
 
 @pytest.mark.long
@@ -355,27 +338,25 @@ def test_the_error_of_a_process_hook_reaches_the_error_tracker(rig: Rig) -> None
 
 
 @pytest.mark.long
-def test_handlers_do_not_inherit_what_a_send_hook_opens_for_a_schedule(rig: Rig) -> None:
+def test_only_the_first_process_runs_the_send_hooks_of_a_schedule(rig: Rig) -> None:
     code = """
-        import atexit, gaia_fleet
-        opened = []
+        import gaia_fleet
         class Audit(Hooks):
             @contextmanager
             def send(self, new_job):
-                opened.append("a connection")
                 note(new_job.document["key"])
                 yield
-        atexit.register(note, "exit")
         fleet.hooks.append(Audit())
-        fleet.job(f"{SUBSYSTEM}.opened.v1", schedule=gaia_fleet.Schedule("@yearly"))(lambda: opened)"""
-    start_changed(rig, code)
-    assert (rig.send("opened").result(PATIENCE), rig.events()) == ([], [f"{rig.subsystem}.opened"])
+        fleet.job(f"{SUBSYSTEM}.yearly.v1", schedule=gaia_fleet.Schedule("@yearly"))(lambda: None)"""
+    start_changed(rig, code, "--processes", "2")
+    until(lambda: len(children(rig)) == 2)
+    assert rig.events() == [f"{rig.subsystem}.yearly"]
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("how", "kind"), [("segfault", "session"), ("exit", "daemon"), ("hang", "daemon")])
 def test_an_orphan_ends_before_its_job_and_not_with_another_process(rig: Rig, how: str, kind: str) -> None:
-    start(rig, "--process-per-job")
+    start(rig, "--processes", "2")
     rig.send("bad", {"how": "hang", "program": "daemon"}, key="other")
     rig.wait_for("other")
     assert ended(rig.send("brief", {"how": how, "program": kind}))[0] == "discarded"
@@ -401,10 +382,11 @@ def test_an_abandoned_thread_ends_its_process_and_does_not_outlive_a_failure(rig
 
 @pytest.mark.long
 def test_a_failed_fork_is_tried_again_and_harms_no_job(rig: Rig) -> None:
-    worker = start(rig, "--process-per-job")
-    until(lambda: children(rig))
+    worker = start(rig, "--max-jobs", "1", "--processes", "2", "--preload")
+    until(lambda: len(children(rig)) == 2)
     rig.open("no-fork")
     good = rig.send("once", {"how": "checks"})
+    rig.send("echo", key="first")
     wait_for_log(rig, worker, "will try again: no more processes")
     (rig.folder / "no-fork").unlink()
     rig.send("echo", key="later").result(PATIENCE)
@@ -421,18 +403,16 @@ def test_the_pause_after_a_failed_start_grows(rig: Rig) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", ["context", "async-context"])
-def test_a_job_that_gets_no_thread_runs_later_and_harms_no_other(rig: Rig, name: str) -> None:
-    worker = start(rig)
+def test_a_job_that_gets_no_thread_runs_later_and_harms_no_other(rig: Rig) -> None:
+    worker = start_shared(rig)
     good = rig.send("once", {"how": "checks"})
     rig.wait_for("start")
     rig.open("no-thread")
-    job = rig.send(name, key="later")
+    job = rig.send("context", key="later")
     wait_for_log(rig, worker, "can't start new thread")
     (rig.folder / "no-thread").unlink()
-    assert ended(job) == ("succeeded", 1, [])
     rig.open()
-    assert ended(good) == ("succeeded", 1, [])
+    assert [ended(job), ended(good)] == [("succeeded", 1, [])] * 2
 
 
 @pytest.mark.long
@@ -446,7 +426,7 @@ def test_a_supervisor_that_gets_no_more_threads_goes_on(rig: Rig) -> None:
             real(thread)
         threading.Thread.start = start
         gaia_fleet.command.main()"""
-    arguments = [sys.executable, "-c", script, "worker", "handlers:fleet", "--process-per-job"]
+    arguments = [sys.executable, "-c", script, "worker", "handlers:fleet", "--max-jobs=1"]
     rig.processes.start(arguments, rig.environment, Path(__file__).parent)
     assert [ended(rig.send("echo", key=key)) for key in "abc"] == [("succeeded", 1, [])] * 3
 
@@ -458,10 +438,10 @@ def test_the_health_check_is_local_by_default_and_slow_clients_do_not_block_it(h
     threads = threading.active_count()
     with ExitStack() as stack:
         slow = [stack.enter_context(socket.create_connection(("127.0.0.1", port), PATIENCE)) for _ in range(100)]
-        slow[-1].sendall(b"GET /hea")
-        assert urllib3.request("GET", f"http://127.0.0.1:{port}/health", timeout=PATIENCE).data == b"ready\n"
+        slow[-1].sendall(b"GET /rea")
+        assert urllib3.request("GET", f"http://127.0.0.1:{port}/readyz", timeout=PATIENCE).data == b"ready\n"
         assert (slow[0].recv(1), threading.active_count() <= threads) == (b"", True)
-        slow[-1].sendall(b"lth HTTP/1.0\r\n\r\n")
+        slow[-1].sendall(b"dyz HTTP/1.0\r\n\r\n")
         assert slow[-1].recv(100).startswith(b"HTTP/1.0 200")
         assert (stack.enter_context(socket.socket()).connect_ex(("127.0.0.2", port)) == 0) == is_public
 
@@ -477,27 +457,23 @@ def test_a_payload_and_an_output_can_be_larger_than_the_buffer_of_a_socket(rig: 
 
 @pytest.mark.long
 def test_a_handler_that_replaces_its_process_has_crashed(rig: Rig) -> None:
-    start(rig, "--process-per-job")
+    start(rig)
     assert ended(rig.send("bad", {"how": "exec"})) == ("discarded", 1, ["crash"])
 
 
 @pytest.mark.long
 def test_many_stopped_jobs_share_one_scan_of_the_processes(monkeypatch: pytest.MonkeyPatch) -> None:
-    process = pool.Process(Mock(), kill_at=float("inf"), pid=1, heard_at=time.monotonic())
-    children = pool_with(process, wanted=0)
-    process.slots = {number: pool.Slot({"id": "a", "token": 1}, pool.Rules({}, False, 9), 0) for number in range(5)}
+    children = pool.Pool(Mock(events=threading.Event().wait), pool.Limits(processes=1, shared_jobs=5), ["*"])
+    process = slots.Process(Mock(), Mock(), kill_at=float("inf"), pid=1, heard_at=time.monotonic())
+    process.slots = {number: slots.Slot({"id": "a", "token": 1}, slots.Rules({}, True, 9), 0) for number in range(5)}
     monkeypatch.setattr(os, "listdir", scan := Mock(return_value=[]))
-    children.receive(process, [(number, "release", {}, {}, True, False) for number in range(5)], None, False)
+    children.receive(process, [(number, "release", {}, {}, [], False) for number in range(5)], None, False)
     assert scan.call_count == 1
-    for slot in process.slots.values():
-        slot.held = Mock()
-    children.sweep()
-    assert scan.call_count == 2
 
 
 @pytest.mark.long
 def test_a_payload_that_is_too_deep_for_pickle_never_reaches_a_worker(rig: Rig) -> None:
-    start(rig)
+    start_shared(rig)
     good = rig.send("once", {"how": "checks"})
     rig.wait_for("start")
     payload = '{"a":' + "[" * 600 + "]" * 600 + "}"
@@ -540,10 +516,10 @@ def test_a_log_filter_that_raises_holds_up_no_job(rig: Rig) -> None:
 
 @pytest.mark.long
 def test_a_crash_keeps_the_progress_of_its_job(rig: Rig) -> None:
-    start(rig)
+    start_shared(rig)
     job = rig.send("bad", {"how": "exit", "note": "page 7", "gate": "gate"})
     until(lambda: record(job).get("progress"))
     rig.open()
     assert ended(job) == ("discarded", 1, ["crash", "crash"])
     progress = record(job)["progress"]
-    assert (progress["fraction"], progress["note"], progress["suspect"]) == (0.5, f"{pool.SUSPECT_NOTE}. page 7", True)
+    assert (progress["fraction"], progress["note"], progress["suspect"]) == (0.5, f"{slots.SUSPECT_NOTE}. page 7", True)

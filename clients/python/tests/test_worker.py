@@ -28,7 +28,7 @@ def wait_on_server_clock(rig: Rig, milliseconds: float) -> None:
 
 
 def test_cancelling_and_deadlines_stop_handlers(rig: Rig) -> None:
-    rig.worker()
+    rig.worker("--processes", "3", "--preload")
     jobs = [rig.send(name, {"how": "checks"}, key=name) for name in ("plain", "async", "once")]
     rig.wait_for("start", 3)
     for job in jobs:
@@ -69,7 +69,7 @@ def test_a_job_whose_task_is_cancelled_before_it_begins_runs_later(rig: Rig) -> 
 
 @pytest.mark.long
 def test_a_paused_type_waits_until_it_is_resumed(rig: Rig) -> None:
-    rig.worker("--slots", "1")
+    rig.worker()
     rig.open()
     rig.gaia("pause", f"{rig.subsystem}.echo.v1")
     paused = rig.send("echo", key="paused")
@@ -80,7 +80,7 @@ def test_a_paused_type_waits_until_it_is_resumed(rig: Rig) -> None:
 
 
 def test_sigterm_finishes_running_jobs_and_begins_no_job_and_no_at_most_once_step(rig: Rig) -> None:
-    worker = rig.worker("--drain", "10m")
+    worker = rig.worker("--drain", "10m", "--processes", "2")
     running, paying = rig.send("plain", {"how": "checks"}), rig.send("pay-later", {"how": "checks"}, key="pay")
     rig.wait_for("start", 2)
     worker.terminate()
@@ -121,7 +121,7 @@ def test_a_drain_does_not_interrupt_an_at_most_once_step_because_another_one_beg
 
 
 def test_after_the_drain_time_jobs_go_back_unless_they_are_not_repeatable(rig: Rig) -> None:
-    worker = rig.worker("--drain", "0s")
+    worker = rig.worker("--drain", "0s", "--threads", "3")
     job, once = rig.send("async", {"how": "checks"}), rig.send("once", {"how": "checks"}, key="once")
     step = rig.send("steps", {"how": "checks", "repeatable": False}, key="step")
     rig.wait_for("start", 3)
@@ -135,7 +135,7 @@ def test_after_the_drain_time_jobs_go_back_unless_they_are_not_repeatable(rig: R
 
 @pytest.mark.long
 def test_a_second_signal_kills_handlers_that_do_not_stop(rig: Rig) -> None:
-    worker = rig.worker("--drain", "10m")
+    worker = rig.worker("--drain", "10m", "--processes", "2")
     job, once = rig.send("plain", {"how": "deaf"}), rig.send("once", {"how": "deaf"}, key="once")
     rig.wait_for("start", 2)
     worker.terminate()
@@ -212,7 +212,7 @@ def test_under_load_and_kills_no_job_is_lost_and_no_payment_happens_twice(rig: R
 @pytest.mark.long
 def test_the_lease_is_kept_while_handlers_block_the_loop_and_hold_the_global_lock(rig: Rig) -> None:
     rig.own_web()
-    worker = rig.worker()
+    worker = rig.worker("--processes", "2")
     jobs = [rig.send("async", {"how": "deaf"}, key="loop")]
     rig.wait_for("start")
     jobs.append(rig.send("plain", {"how": "frozen"}))

@@ -9,14 +9,14 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from datetime import timedelta
 from typing import Any
 
 from handlers import FOLDER, SUBSYSTEM, fleet, is_open, note
 
-from gaia_fleet import Failure, Hooks, Job, PlainJob
+from gaia_fleet import Failure, Hooks, Job, PlainJob, Stopped
 
 logging.config.dictConfig({"version": 1})
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
@@ -71,9 +71,11 @@ def misbehave(job: PlainJob, **params: Any) -> int:
         time.sleep(0.01)
     match params["how"]:
         case "hang":
+            with suppress(Stopped):
+                threading.Event().wait()
             threading.Event().wait()
         case "freeze":
-            ctypes.PyDLL(None).sleep(600)
+            ctypes.PyDLL(None).system(b"sleep 600")
         case "check":
             while True:
                 job.check()

@@ -13,7 +13,7 @@ from .attempt import Outcome, Reason, failed
 SUSPECT_NOTE = "marked for a process of its own, because a process that ran it crashed or was killed"
 """For people, it begins the progress note of a job that may have caused a crash or a hang. Workers read `suspect`."""
 SILENT_SECONDS = 1  # After this time without a message, a handler is taken to hold Python's global lock.
-NOT_BEGUN = Outcome("release", {})
+NOT_BEGUN = Outcome("release", {"begun": False})  # The fleet then undoes the claim, so the job keeps its place and its time.
 
 
 @dataclass(frozen=True)
