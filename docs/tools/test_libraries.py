@@ -18,11 +18,11 @@ Name = tuple[str, str, str]
 
 # The page must name all members of these types.
 SWIFT_TYPES = {"FleetClient", "JobHandle", "RunHandle", "JobOptions", "JobContext", "JobLimits", "RetryPolicy", "JobMiddleware"}
-PYTHON_TYPES = {"Fleet", "JobType", "Handle", "Run", "Options", "Job", "Hooks", "Scenario", "StepOptions", "Undo"}
+PYTHON_TYPES = {"Fleet", "JobType", "Handle", "Run", "Options", "Rules", "Job", "Hooks", "Scenario", "StepOptions", "Undo"}
 # Public, but no abilities.
 PLUMBING = {
-    "Fleet": {"connection", "definitions", "hooks"},
-    "JobType": {"fleet", "name", "output", "parameters", "defaults", "document"},
+    "Fleet": {"connection", "definitions", "hooks", "subsystem"},
+    "JobType": {"fleet", "name", "output", "parameters"},
     "Handle": {"fleet", "output", "sent", "parameters"},
     "Run": {"fleet"},
     "Undo": {"body", "policy", "at_most_once", "is_call"},

@@ -1,4 +1,4 @@
-"""Runs docs/examples/nightly.py, and the code at the start of docs/reference/python.md."""
+"""Runs docs/examples/nightly.py, the code at the start of docs/reference/python.md, and the task file of migrating.md."""
 
 import json
 import re
@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -61,7 +62,6 @@ def test_the_nightly_run_reports_a_failed_part_and_can_be_retried_and_cancelled(
     (rig.folder / "pages.json").write_text(json.dumps([{"customer": f"c{n % 3}", "url": f"{site.url}/{n}"} for n in range(20)]))
     settings = {"GAIA_API_ALLOW": "127.0.0.1", "GAIA_WORKER_SUBSYSTEMS": "api"}
     rig.processes.start([rig.servers.program, "worker"], rig.servers.environment | settings)
-    rig.gaia("subsystem", "add", "nightly", "--pull")
     rig.gaia("limit", "set", "subject.nightly.*", "--concurrency", "2")
     rig.worker(fleet="nightly:fleet", folder=rig.folder)
     subprocess.run([sys.executable, "nightly.py", "pages.json", site.url], env=rig.environment, cwd=rig.folder, check=True)
@@ -107,6 +107,61 @@ def test_a_limit_for_subjects_holds_for_python_handlers(rig: Rig) -> None:
 def test_the_first_code_of_the_guide_works(rig: Rig) -> None:
     app, sender, *_ = re.findall(r"```python\n(.*?)```", (ROOT / "docs/reference/python.md").read_text(), re.DOTALL)
     (rig.folder / "app.py").write_text(app)
-    rig.gaia("subsystem", "add", "hello", "--pull")
     rig.worker(fleet="app:fleet", folder=rig.folder)
     assert subprocess.check_output([sys.executable, "-c", sender], env=rig.environment, cwd=rig.folder) == b"Hello, Ada!\n"
+
+
+SHOP = """
+import json, os
+from contextvars import ContextVar
+from types import SimpleNamespace as Module
+
+tenant = ContextVar("tenant", default="")
+
+def note(*event):
+    with open("events", "a") as file:
+        file.write(json.dumps([tenant.get(), *event]) + "\\n")
+
+def send(address, url, message_id):
+    if not os.path.exists("gate"):
+        raise ConnectionError("the mailer is down")
+    note("mail", address, url)
+
+images = Module(resize=lambda one, size: f"{tenant.get()}/{one}-{size}", new_uploads=lambda: [9, 9])
+albums = Module(images=lambda album: (3, 1, 2), make_page=lambda album, urls: " ".join(urls))
+mailer = Module(send=send, send_digest=lambda period: note("digest", period))
+audit = Module(succeeded=lambda *what: note("succeeded", *what), failed=lambda kind, error: note("failed", kind, str(error)))
+"""
+
+
+def test_the_migrated_task_file_works(rig: Rig) -> None:
+    _, after = re.findall(r"```python\n(.*?)```", (ROOT / "docs/how-to/migrating.md").read_text(), re.DOTALL)
+    shop = f"{rig.subsystem}_shop"
+    (rig.folder / "tasks.py").write_text(after.replace('subsystem="shop"', f"subsystem={shop!r}"))
+    (rig.folder / "shop.py").write_text(SHOP)
+    token = rig.gaia("token", "add", shop, f"--grant=work:{shop}", f"--grant=enqueue:{shop}", "--grant=operate").strip()
+    command, environment = [sys.executable, "-m", "gaia_fleet", "worker", "tasks:fleet"], rig.environment | {"GAIA_TOKEN": token}
+    worker = rig.processes.start(command, environment)
+    until(lambda: " is worker " in rig.processes.log(worker) or worker.poll() is not None)
+    for name in ("import_uploads", "send_digest"):
+        rig.gaia("cron", "run", f"{shop}.{name}", "--id", "1")
+        assert rig.fleet.remove_schedule(f"{shop}.{name}")
+    view = "import shop, tasks; shop.tenant.set('acme'); tasks.publish_album.send(7, 'ada@example.org')"
+    subprocess.run([sys.executable, "-c", view], env=environment, cwd=rig.folder, check=True)
+
+    def wait_for(*event: object, count: int = 1) -> None:
+        until(lambda: list(map(json.loads, rig.events())).count(list(event)) >= count)
+
+    def jobs(name: str) -> list[Any]:
+        return rig.sql("select key, state::text from gaia.job where type = %s", f"{shop}.{name}.v1")
+
+    wait_for("acme", "failed", f"{shop}.notify.v1", "the mailer is down")
+    [(key, _)] = until(lambda: [job for job in jobs("notify") if job[1] == "retrying"])
+    rig.open()
+    rig.fleet.handle(f"{shop}/{key}").reschedule(timedelta(0))
+    wait_for("acme", "mail", "ada@example.org", "acme/3-m acme/1-m acme/2-m")
+    wait_for("acme", "succeeded", f"{shop}.resize.v1", {"image_id": 3}, "acme/3-m")
+    wait_for("", "succeeded", f"{shop}.resize.v1", {"image_id": 9, "size": "s"}, "/9-s", count=2)
+    wait_for("", "digest", "daily")
+    wait_for("acme", "succeeded", f"{shop}.publish_album.v1", {"album_id": 7, "address": "ada@example.org"}, None)
+    assert ([state for _, state in jobs("ask_for_review")], len(jobs("notify"))) == (["scheduled"], 1)

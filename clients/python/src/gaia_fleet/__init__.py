@@ -53,6 +53,7 @@ Optional
 
 from .attempt import JobFacts
 from .declarations import StepOptions, Undo
+from .definitions import Rules
 from .errors import (
     Busy,
     CallFailed,
@@ -78,7 +79,7 @@ from .options import NewJob, Options, Schedule, always, on_failure
 __version__ = "0.1.0"
 __all__ = [
     "Busy", "CallFailed", "Cancelled", "CommandName", "CredentialName", "Failure", "Fleet", "FleetError", "Handle", "Hooks",
-    "Job", "JobError", "JobFacts", "JobFunction", "JobType", "NewJob", "Options", "PlainJob", "ReadPath", "Run", "Schedule",
-    "SignalTimedOut", "Snooze", "StepError", "StepFailed", "StepOptions", "Stopped", "Suspended", "Undo", "Upstream", "WritePath",
-    "always", "on_failure",
+    "Job", "JobError", "JobFacts", "JobFunction", "JobType", "NewJob", "Options", "PlainJob", "ReadPath", "Rules", "Run",
+    "Schedule", "SignalTimedOut", "Snooze", "StepError", "StepFailed", "StepOptions", "Stopped", "Suspended", "Undo", "Upstream",
+    "WritePath", "always", "on_failure",
 ]  # fmt: skip

@@ -87,6 +87,19 @@ def traceback_of(error: BaseException) -> str:
     return "".join(part if len(part) <= 2000 else part[:2000] + "…\n" for part in parts)[-TRACEBACK_MAX:]
 
 
+def _keep_loggable(record: logging.LogRecord) -> bool:
+    """If `logging` cannot format an error, it raises that of the formatting, and the attempt would have no outcome."""
+    if record.exc_info and (error := record.exc_info[1]) is not None:
+        try:
+            traceback.TracebackException.from_exception(error, lookup_lines=False)
+        except BaseException:
+            record.exc_info, record.exc_text = None, traceback_of(error)
+    return True
+
+
+log.addFilter(_keep_loggable)
+
+
 def describe(error: BaseException) -> tuple[str, str, str]:
     """The kind, the code and the message of an error."""
     kind = error.kind if isinstance(error, Failure) else "permanent" if isinstance(error, StepError) else "transient"
@@ -105,7 +118,7 @@ def cause_of(error: BaseException) -> BaseException:
     return min(
         map(cause_of, error.exceptions),
         key=lambda one: (
-            getattr(one, "kind", "") != "unsafe",
+            not (isinstance(one, Failure) and one.kind == "unsafe"),
             isinstance(one, Cancelled),
             isinstance(one, Suspended),
             isinstance(one, Failure | Snooze),

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any, NotRequired, Unpack, cast, get_args, get_origin, get_type_hints
 
 import typing_extensions
+from pydantic.fields import FieldInfo
 
 from . import values
 
@@ -67,6 +68,8 @@ class Signature(Parameters):
         is_late = any(self._job_class(one) for one in declared[1:])
         if is_late or (self.job_class and declared[0].kind in (*_VARIADIC, Parameter.KEYWORD_ONLY)):
             raise TypeError(f"the handler of {self.name} can take its job only as its first parameter, by position")
+        if fields := [one.name for one in declared if isinstance(one.default, FieldInfo)]:
+            raise TypeError(f"the default of '{fields[0]}' in {self.name} is a Field; write Annotated[int, Field(...)] = 5")
         if declared and declared[0].name == "self" and not self.job_class:
             advice = "to get the job, write `job: PlainJob`; to run a method, declare a function that calls it"
             raise TypeError(f"the handler of {self.name} cannot take `self`; {advice}")
@@ -105,7 +108,20 @@ class Signature(Parameters):
                 members[name] = kind if name in keywords.__required_keys__ else NotRequired[kind]
         if not members and others.get("extra_items", Any) is Any:
             return dict[str, Any]  # This needs no validation, which makes a short job faster.
-        return cast(Any, typing_extensions.TypedDict)("Parameters", members, **others)
+        kind = cast(Any, typing_extensions.TypedDict)("Parameters", members, **others)
+        try:
+            values.check(kind)
+        except TypeError:
+            self._name_unreadable()
+            raise
+        return kind
+
+    def _name_unreadable(self) -> None:
+        for name, one in self._named.items():
+            try:
+                values.check(self._resolve(one.annotation))
+            except TypeError as error:
+                raise TypeError(f"{self.name} cannot take its parameter '{name}': {error}") from error
 
     def _member(self, parameter: Parameter) -> Any:
         kind = self._resolve(parameter.annotation)

@@ -40,28 +40,38 @@ _NUMBER = re.compile(r'"(?:[^"\\]++|\\.)*+"|([0-9]+)')  # It skips strings.
 
 def encode(kind: Any, value: Any, place: str) -> Any:
     """Returns a `kind` as JSON data. Raises ValueError if `decode` would not make the same value of it."""
-    return _encode(type(value) if kind is OWN_CLASS else kind, value, place, DEPTH_MAX, converts=False)
+    return _encode(type(value) if kind is OWN_CLASS else kind, value, place, DEPTH_MAX)
 
 
 def encode_result(kind: Any, value: Any, place: str) -> Any:
     """As `encode`, for what a handler or a step has returned. Where `kind` allows anything, it converts as Pydantic does."""
     if kind is Any and value is not None:
         return _convert(value, place)
-    return _encode(kind, value, place, RESULT_DEPTH_MAX, converts=True)
+    try:
+        return _encode(kind, value, place, RESULT_DEPTH_MAX)
+    except ValueError:
+        if not _allows_anything(_adapter(kind)):
+            raise
+    data = _convert(value, place)
+    _compare(value, _arrived(kind, data, place), place, converts=True)
+    return data
 
 
-def _encode(kind: Any, value: Any, place: str, depth_max: int, converts: bool) -> Any:
+def _encode(kind: Any, value: Any, place: str, depth_max: int) -> Any:
     if value is None and kind in (NoneType, Any):
         return None
     if type(value) is dict and not value and kind in _OBJECTS:
         return {}
     data = _dump(_adapter(kind), value, place, depth_max)
+    _compare(value, _arrived(kind, data, place), place)
+    return data
+
+
+def _arrived(kind: Any, data: Any, place: str) -> Any:
     try:
-        arrived = decode(kind, data, place)
+        return decode(kind, data, place)
     except ValueError as error:
         raise ValueError(f"{error}; send a value of the declared type, and exclude no member from its JSON") from None
-    _compare(value, arrived, place, converts and _allows_anything(_adapter(kind)))
-    return data
 
 
 def decode(kind: Any, data: Any, place: str) -> Any:
