@@ -108,6 +108,8 @@ def test_wrong_arguments_fail_before_anything_is_sent() -> None:
             fleet.send([resize])  # type: ignore[arg-type]
         with pytest.raises(TypeError, match="key"):
             fleet.schedule(resize.using(key="k").new(7), every="@daily")
+        with pytest.raises(TypeError, match="deadline_at"):
+            testing.run(resize.using(deadline=timedelta(1)).new(7))
     assert sent == []
 
 

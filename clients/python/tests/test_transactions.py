@@ -69,9 +69,9 @@ async def finish(result: Any) -> Any:
 
 
 async def send(rig: Rig, driver: str, transaction: Any, key: str, **options: Any) -> Handle[Any]:
-    echo = rig.fleet.type(f"{rig.subsystem}.echo.v1")
+    echo = rig.fleet.type(f"{rig.subsystem}.echo.v1").using(key=key, transaction=transaction, **options)
     method = echo.send_async if driver in ASYNC_DRIVERS else echo.send
-    handle: Handle[Any] = await finish(method({"text": "100% :job $1 'é'"}, key=key, transaction=transaction, **options))
+    handle: Handle[Any] = await finish(method(text="100% :job $1 'é'"))
     return handle
 
 
@@ -167,12 +167,12 @@ def test_the_handle_of_a_job_in_a_transaction_knows_its_types(rig: Rig) -> None:
 @each_driver
 def test_a_handler_continues_the_trace_of_the_transaction(rig: Rig, driver: str) -> None:
     trace = rig.fleet.type(f"{rig.subsystem}.trace.v1")
-    method = trace.send_async if driver in ASYNC_DRIVERS else trace.send
+    method = "send_async" if driver in ASYNC_DRIVERS else "send"
 
     async def main() -> list[Handle[Any]]:
         async with connect(driver, rig.servers.database_url) as (transaction, commit):
-            first = await finish(method({}, key=f"{driver} first", transaction=transaction))
-            second = await finish(method({}, key=f"{driver} second", transaction=transaction, after=[first.id]))
+            first = await finish(getattr(trace.using(key=f"{driver} first", transaction=transaction), method)())
+            second = await finish(getattr(trace.using(transaction=transaction, after=[first.id]), method)())
             await finish(commit())
         return [first, second]
 

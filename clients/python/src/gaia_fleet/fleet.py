@@ -9,7 +9,8 @@ from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
-from typing import Any, Literal, Unpack, overload
+from types import UnionType
+from typing import Any, Literal, Unpack, get_origin, overload
 from urllib.parse import quote
 
 from . import definitions, values
@@ -106,7 +107,9 @@ class Fleet(Client):
         """
         if not isinstance(name, str):
             raise TypeError('give the name of the type, such as fleet.type("shop.order.v1"); for a handler, use @fleet.job')
-        if parameters is not None and not inspect.isclass(parameters):
+        if parameters is not None and (
+            get_origin(parameters) is UnionType or not inspect.isclass(get_origin(parameters) or parameters)
+        ):
             raise TypeError(f"the parameters of {name} must be a dataclass, a Pydantic model or a TypedDict")
         values.check(output)
         values.check(parameters)

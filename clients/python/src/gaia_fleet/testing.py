@@ -145,7 +145,10 @@ def recording(fleet: Fleet) -> AbstractContextManager[Sent]:
 
 
 def _start(job: NewJob[Any], scenario: Scenario) -> "_Job":
-    return _Job(checked(job).job_type.fleet, job.document | ({} if job.has_own_key else {"key": "test"}), **scenario)
+    for member, option in (("after", "upstream="), ("deadline_ms", "deadline_at=")):
+        if member in checked(job).document:
+            raise TypeError(f"a test has no other jobs and no clock for '{member.removesuffix('_ms')}'; give it {option} instead")
+    return _Job(job.job_type.fleet, job.document | ({} if job.has_own_key else {"key": "test"}), **scenario)
 
 
 def _block(name: str, work: Callable[[threads.Start], Awaitable[R]]) -> R:
