@@ -105,7 +105,13 @@ def test_a_worker_reports_unstorable_values_and_the_progress_before_a_wait(rig: 
 
 @pytest.mark.parametrize(
     ("key", "tick"),
-    [("cron/a/b/2030-01-01T00:00Z", START), ("cron/a/run-1", None), ("cron/a/2030-13-01T00:00Z", None), ("order-17", None)],
+    [
+        ("cron/a/b/2030-01-01T00:00Z", START),
+        ("cron/a/2030-01-01T00:00:10Z", START + timedelta(seconds=10)),
+        ("cron/a/run-1", None),
+        ("cron/a/2030-13-01T00:00Z", None),
+        ("order-17", None),
+    ],
 )
 def test_a_scheduled_job_knows_its_tick(key: str, tick: datetime | None) -> None:
     ticks: list[datetime | None] = []

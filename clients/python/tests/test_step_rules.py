@@ -134,6 +134,7 @@ def test_a_failure_names_its_step_only_if_it_is_the_error_of_that_step(is_same: 
 
     recorded = {"kind": "step", "state": "failed", "error": {"kind": "transient", "code": "declined", "message": "no"}}
     members = attempt(handler, lambda _: None, steps={"ship": recorded}).members
+    assert "in handler" in members.pop("traceback")
     assert members == {"kind": "permanent", "code": "declined", "message": "no"} | ({"step": "ship"} if is_same else {})
 
 

@@ -379,7 +379,7 @@ class JobFacts:
 
         None for other jobs, and for those of `gaia cron run`. In a test, use a key such as `cron/nightly/2027-01-31T03:00Z`.
         """
-        match = re.fullmatch(r"cron/.+/(\d{4}-\d\d-\d\dT\d\d:\d\dZ)", self.run or self.key)
+        match = re.fullmatch(r"cron/.+/(\d{4}-\d\d-\d\dT\d\d:\d\d(?::\d\d)?Z)", self.run or self.key)
         try:
             return datetime.fromisoformat(match[1]) if match else None
         except ValueError:

@@ -97,6 +97,8 @@ class Schedule:
             raise TypeError("'every' must be a cron expression, such as '*/5 * * * *', or a timedelta")
         if isinstance(self.every, timedelta) and (self.every < _SECOND or self.every % _SECOND):
             raise ValueError("the interval of a schedule must be a whole number of seconds, and at least 1")
+        if isinstance(self.every, timedelta) and self.zone != "UTC":
+            raise ValueError("an interval does not depend on a time zone; leave out `zone`")
         if not isinstance(self.arguments, Mapping):
             raise TypeError("a schedule takes the handler's arguments by name, as in Schedule('@daily', {'pages': 2})")
 
@@ -118,7 +120,7 @@ def checked(job: NewJob[R_co]) -> NewJob[R_co]:
 
 
 def checked_headers(headers: object) -> dict[str, str]:
-    """Returns a copy. The fleet checks their number and their size."""
+    """Returns a copy. The fleet checks their number, their size and their characters."""
     if not isinstance(headers, Mapping) or not all(isinstance(text, str) for pair in headers.items() for text in pair):
         raise TypeError("the names and values of 'headers' must be texts, such as {'tenant': str(tenant.id)}")
     return dict(headers)

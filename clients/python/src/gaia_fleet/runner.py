@@ -105,7 +105,7 @@ def _conclude(attempt: Attempt, job: Job | PlainJob, error: BaseException) -> Ou
     trace = None if isinstance(cause, Suspended) else error  # That would show only the inside of this package.
     if outcome.verb == "fail" and trace is not None and not isinstance(cause, Cancelled):
         origin = attempt.step_errors.get(cause.step, trace) if isinstance(cause, StepFailed) else trace
-        outcome = replace(outcome, members=outcome.members | ({"traceback": traceback_of(origin)} if False else {}))
+        outcome = replace(outcome, members=outcome.members | {"traceback": traceback_of(origin)})
     kind, reason = outcome.members.get("kind"), outcome.members.get("message", "it has stopped in an at-most-once step")
     is_last = ending is None and (1 if steps and steps.has_progressed else job.attempt) >= attempt.claim["max_attempts"]
     if kind == "unsafe" or (steps and steps.started):
