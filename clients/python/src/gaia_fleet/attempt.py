@@ -13,7 +13,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import cached_property, partial
-from typing import Any, ClassVar, Literal, Self
+from typing import Any, ClassVar, Literal, Self, get_args
 from weakref import WeakSet
 
 from . import values
@@ -25,6 +25,7 @@ from .options import milliseconds
 from .record import Record
 
 Reason = Literal["cancelled", "timeout", "deadline", "handed-back", "lost"]
+REASONS: tuple[Reason, ...] = get_args(Reason)
 Request = Callable[["Attempt", str, dict[str, Any], int], Any]
 """Sends a verb with its members for an attempt. The server can wait for the given seconds."""
 
@@ -36,6 +37,16 @@ LOG_LINE_BYTES_MAX = 2000
 TRACEBACK_MAX = 8000  # The fleet keeps this many characters.
 PAUSE_MAX = timedelta(days=1)
 current: ContextVar["Attempt | None"] = ContextVar("attempt", default=None)
+_in_worker = threading.Event()
+
+
+def mark_worker_process() -> None:
+    _in_worker.set()
+
+
+def is_in_handler() -> bool:
+    """A thread that a handler starts has no context. So all code in a worker's process counts."""
+    return _in_worker.is_set() or running() is not None
 
 
 @dataclass(frozen=True)
