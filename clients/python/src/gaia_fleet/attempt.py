@@ -98,6 +98,19 @@ def traceback_of(error: BaseException) -> str:
     return "".join(part if len(part) <= 2000 else part[:2000] + "…\n" for part in parts)[-TRACEBACK_MAX:]
 
 
+def _keep_loggable(record: logging.LogRecord) -> bool:
+    """If `logging` cannot format an error, it raises that of the formatting, and the attempt would have no outcome."""
+    if record.exc_info and (error := record.exc_info[1]) is not None:
+        try:
+            traceback.TracebackException.from_exception(error, lookup_lines=False)
+        except BaseException:
+            record.exc_info, record.exc_text = None, traceback_of(error)
+    return True
+
+
+log.addFilter(_keep_loggable)
+
+
 def describe(error: BaseException) -> tuple[str, str, str]:
     """The kind, the code and the message of an error."""
     kind = error.kind if isinstance(error, Failure) else "permanent" if isinstance(error, StepError) else "transient"
@@ -116,7 +129,7 @@ def cause_of(error: BaseException) -> BaseException:
     return min(
         map(cause_of, error.exceptions),
         key=lambda one: (
-            getattr(one, "kind", "") != "unsafe",
+            not (isinstance(one, Failure) and one.kind == "unsafe"),
             isinstance(one, Cancelled),
             isinstance(one, Suspended),
             isinstance(one, Failure | Snooze),
@@ -377,7 +390,7 @@ class JobFacts:
 
         None for other jobs, and for those of `gaia cron run`. In a test, use a key such as `cron/nightly/2027-01-31T03:00Z`.
         """
-        match = re.fullmatch(r"cron/.+/(\d{4}-\d\d-\d\dT\d\d:\d\dZ)", self.run or self.key)
+        match = re.fullmatch(r"cron/.+/(\d{4}-\d\d-\d\dT\d\d:\d\d(?::\d\d)?Z)", self.run or self.key)
         try:
             return datetime.fromisoformat(match[1]) if match else None
         except ValueError:
