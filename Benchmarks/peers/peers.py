@@ -20,7 +20,7 @@ should be far larger than what the workers prefetch (20,000 or more).
 These variables also work with `./gaia bench compare --peers`:
 
     PEER_LOOPS            how often each Python handler turns a loop, for CPU-bound jobs, such as 1000000
-    PEER_PULL_OPTIONS     further options for each worker of "pull", such as "--processes 4" or "--process-per-job"
+    PEER_PULL_OPTIONS     further options for each worker of "pull", such as "--processes 4" or "--preload --max-jobs 1"
     PEER_CELERY_OPTIONS   the same for "celery", such as "--max-tasks-per-child 1"
     PEER_PACKAGE          for "pull": the absolute path of clients/python/src in another checkout
 
@@ -46,7 +46,7 @@ sys.dont_write_bytecode = True  # Nothing but sources in the directory of this p
 from counters import jobs_counted
 from processes import STOP_SIGNALS, Processes
 
-ON_POSTGRES = ("procrastinate", "pgqueuer", "bullmq", "pull", "pull-single")
+ON_POSTGRES = ("procrastinate", "pgqueuer", "bullmq", "pull", "pull-threads", "pull-async", "pull-single")
 PEERS = ("celery", "dramatiq", "taskiq", "sidekiq", *ON_POSTGRES)
 HERE = Path(__file__).resolve().parent
 POLL_SECONDS = 0.05
@@ -96,7 +96,7 @@ def measure(options, run, directory):
     )
     if options.tuned:
         os.environ["PEER_TUNED"] = "1"
-    peer = importlib.import_module(f"{options.peer.removesuffix('-single')}_app")
+    peer = importlib.import_module(f"{options.peer.partition('-')[0]}_app")
     description = peer.describe(options.processes)
     workers = Processes()
     on_stop_signals(interrupt)

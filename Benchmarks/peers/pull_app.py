@@ -17,24 +17,40 @@ os.environ["PYTHONPATH"] = PACKAGE
 from gaia_fleet import Fleet
 
 SUBSYSTEM = "pulled"
-# A worker puts the jobs of all its slots into one request.
-WORKERS, SLOTS = (10, 1) if os.environ["PEER_NAME"] == "pull-single" else (1, 100)
-OPTIONS = ["--slots", str(SLOTS), *os.environ.get("PEER_PULL_OPTIONS", "").split()]
+PEER = os.environ["PEER_NAME"]
 fleet = Fleet()
 
 
-@fleet.job(f"{SUBSYSTEM}.noop.v1")
 def no_op():
     count_job()
+
+
+async def async_no_op():
+    count_job()
+
+
+fleet.job(f"{SUBSYSTEM}.noop.v1")(async_no_op if PEER == "pull-async" else no_op)
+
+
+def workers_and_options(processes):
+    """`pull` is the default pool: one worker with that many processes, as Celery's prefork pool."""
+    workers, options = {
+        "pull": (1, f"--processes {processes}"),
+        "pull-threads": (processes, "--processes 1 --threads 100"),
+        "pull-async": (processes, "--processes 1 --slots 100"),
+        "pull-single": (10 * processes, "--processes 1 --prefetch 0"),
+    }[PEER]
+    return workers, [*options.split(), *os.environ.get("PEER_PULL_OPTIONS", "").split()]
 
 
 def describe(processes):
     from database import describe_server
 
+    workers, options = workers_and_options(processes)
     return {
         "version": os.environ.get("PEER_PACKAGE") or "of this checkout",
         "broker": describe_server(),
-        "settings": f"{len(worker_commands(processes))} × gaia-fleet worker {' '.join(OPTIONS)}, with a plain handler",
+        "settings": f"{workers} × gaia-fleet worker {' '.join(options)}",
         "keeps": "at least once, one outcome per job; results stored, published and confirmed",
     }
 
@@ -56,7 +72,8 @@ def publish(jobs):
 
 
 def worker_commands(processes):
-    return [[sys.executable, "-m", "gaia_fleet", "worker", "pull_app:fleet", *OPTIONS]] * (processes * WORKERS)
+    workers, options = workers_and_options(processes)
+    return [[sys.executable, "-m", "gaia_fleet", "worker", "pull_app:fleet", *options]] * workers
 
 
 def clean_up():

@@ -121,7 +121,9 @@ workers:
   #   subsystems: [video]
   #   grants: ["enqueue:mail"]      # only for pull: what its token can do besides serving its subsystems
   #   readinessProbe:               # probes and the grace period: only for pull
-  #     httpGet: {path: /health, port: 8081}
+  #     httpGet: {path: /readyz, port: 8081}
+  #   livenessProbe:
+  #     httpGet: {path: /livez, port: 8081}
   #   terminationGracePeriodSeconds: 40
   #   autoscaling:                  # instead of replicas
   #     minReplicas: 0              # 0 needs KEDA

@@ -21,21 +21,24 @@ struct CompareBench: Benchmark {
             measured alone, on one connection.
 
             With --peers, each system has its default settings, except that it must not lose a job when a worker stops normally. \
-            The programs for them are in Benchmarks/peers, and ./gaia installs their packages. The peers pull and pull-single are \
-            our own pull workers in Python: with batches of 100, and with one job per request from 20 workers with one slot. \
+            The programs for them are in Benchmarks/peers, and ./gaia installs their packages. The peers that begin with pull are \
+            our own workers in Python. pull is the default pool of processes, pull-threads has 100 threads in each process, and \
+            pull-async has 100 async handlers. pull-single has one job per request, from 20 workers with one slot. \
             The peer pull-unread is pull without a subscriber to the results. Processor time is that of the whole machine; \
             for systems on PostgreSQL, the time of its processes is also shown alone. WAL bytes leave out the storing of the jobs.
             """)
 
     enum Peer: String, CaseIterable, ExpressibleByArgument {
         case sidekiq, dramatiq, taskiq, celery, procrastinate, pgqueuer, bullmq, pull
+        case pullThreads = "pull-threads"
+        case pullAsync = "pull-async"
         case pullUnread = "pull-unread"
         case pullSingle = "pull-single"
 
-        /// For Sidekiq, no setting made a difference. The last five have only their fast settings.
+        /// For Sidekiq, no setting made a difference. Those after Procrastinate have only their fast settings.
         var canBeTuned: Bool { [.dramatiq, .taskiq, .celery, .procrastinate].contains(self) }
 
-        var isOurs: Bool { [.pull, .pullUnread, .pullSingle].contains(self) }
+        var isOurs: Bool { [.pull, .pullThreads, .pullAsync, .pullUnread, .pullSingle].contains(self) }
     }
 
     private enum Case {
@@ -92,11 +95,12 @@ struct CompareBench: Benchmark {
         for name in rates where name != "gaia" && (peers || name.hasPrefix("whole loop")) {
             report.addRatio("gaia", to: name)
         }
-        for peer in [Peer.pull, .pullUnread] {
+        for peer in [Peer.pull, .pullAsync, .pullUnread] {
             for figure in ["", ": PostgreSQL"] {
                 report.addRatio(peer.rawValue + figure, to: Peer.pgqueuer.rawValue + figure)
             }
         }
+        report.addRatio(Peer.pull.rawValue, to: Peer.celery.rawValue)
         report.addRatio(Peer.pullSingle.rawValue, to: Peer.bullmq.rawValue)
         report.note(
             "gaia: no confirmed job is lost, one outcome per job; synchronous commits; results stored and confirmed")

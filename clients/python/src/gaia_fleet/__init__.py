@@ -38,8 +38,13 @@ The worker: supervisor ──▶ fork server ──▶ children
     command      the program `gaia-fleet`, whose process is the supervisor
     worker       the supervisor holds the lease, claims jobs, and reports outcomes
     pool         the supervisor gives jobs to children, and replaces or kills them
-    forkserver   the process that imports the application, and forks the children
+    slots        what the supervisor knows about each job and each child
+    forkserver   the process that starts the children, and kills them if the supervisor fails
+    boot         the script of a new child, which imports the application
     child        a process that runs handlers
+    interrupts   raises Stopped in a plain handler, from a signal
+    loop         the event loop of a child
+    logs         keeps the worker's own log working
     system       sockets, signals and /proc
     health       answers health checks
 
