@@ -196,8 +196,8 @@ def test_a_process_is_replaced_only_if_a_stopped_handler_leaves_a_thread(rig: Ri
     pid = rig.send("bad", {"how": "return"}).result(PATIENCE)
     for has_thread in (False, True):
         assert ended(rig.send("brief", {"how": "check", "thread": has_thread}, key=str(has_thread)))[2] == ["timeout"]
+        assert is_alive(pid) != has_thread
         assert (rig.send("bad", {"how": "return"}, key=f"after-{has_thread}").result(PATIENCE) != pid) == has_thread
-    until(lambda: not is_alive(pid))
 
 
 @pytest.mark.long

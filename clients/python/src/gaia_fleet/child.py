@@ -166,6 +166,9 @@ class Child:
             [job] = self.accept(epoch, {slot: claim})
             signal.signal(SIGNAL, Interrupter(job.attempt, partial(self.look_for_stop, job)))
             outcome = Context().run(self.run_plain, job)
+            if self.has_left_thread(job):  # The next attempt must not run beside it, so the outcome counts after our exit.
+                self.announce(job, outcome)
+                return self.for_main_thread.put(None)
             # After the outcome, the pipe can have the tickets of the next batch. So we take ours first.
             goes_on = not job.attempt.stopped.done() and not self.must_retire and system.Tickets.take(self.tickets, 1)
             self.finish(job, outcome)
@@ -247,20 +250,29 @@ class Child:
             error = job.attempt.error
             os._exit(error.code if isinstance(error, SystemExit) and isinstance(error.code, int) else int(error is not None))
 
+    def has_left_thread(self, job: Running) -> bool:
+        """Whether a stopped handler may have started a thread, which ends only with the process."""
+        new = set(threading.enumerate()).difference(job.older_threads) if job.attempt.stopped.done() else ()
+        return any(not isinstance(one, OwnThread) and not one.name.startswith("gaia-fleet") for one in new)
+
+    def announce(self, job: Running, outcome: Outcome) -> None:
+        """The outcome counts if the process ends before the job does."""
+        self.must_retire = True
+        with self.lock:
+            self.updates.append((job.slot, "pending", vars(outcome), job.attempt.take_lines(), None, False))
+            self.send()
+
     def finish(self, job: Running, outcome: Outcome) -> None:
         is_stopped = job.attempt.stopped.done()
-        for new in set(threading.enumerate()).difference(job.older_threads) if is_stopped else ():
-            if not isinstance(new, OwnThread) and not new.name.startswith("gaia-fleet"):
-                self.must_retire = True  # The handler may have started it, and it ends only with the process.
+        if self.has_left_thread(job):
+            self.must_retire = True
         if threads := [one for one in job.threads.copy() if not one.done()]:
             self.must_retire = True  # They may never end, and would fill the executor.
             if is_stopped or outcome.verb != "complete":  # The next attempt must not run beside them.
-                with self.lock:
-                    self.updates.append((job.slot, "pending", vars(outcome), job.attempt.take_lines(), None, False))
-                    self.send()
+                self.announce(job, outcome)
                 threads[0].add_done_callback(lambda _: or_exit(self.finish, job, outcome))
                 return
-        programs = [program.pid for program in job.programs] if is_stopped else None
+        programs = list(job.programs) if is_stopped else None
         with self.lock:
             del self.jobs[job.slot]
             if job.attempt.progress is not job.sent_progress:

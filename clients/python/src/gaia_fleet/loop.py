@@ -7,6 +7,7 @@ import threading
 import time
 import traceback
 import weakref
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent import futures
 from contextlib import contextmanager, suppress
@@ -25,6 +26,7 @@ from .system import JOBS_MAX
 T = TypeVar("T")
 BLOCKED_SECONDS = 1
 SHARED_THREADS_PER_JOB = 4  # For further calls a job gets a pool of its own, so that hung calls hold up no other job.
+PROGRAMS_MAX = 1000
 NO_JOB = -1  # In place of the slot of a job, if other code blocks the event loop.
 
 
@@ -47,9 +49,9 @@ class Running:
         return weakref.WeakSet()
 
     @cached_property
-    def programs(self) -> weakref.WeakSet[subprocess.Popen[Any]]:
-        """Those that its handler has started. `subprocess` keeps each object until its program has ended."""
-        return weakref.WeakSet()
+    def programs(self) -> deque[int]:
+        """The last ones that its handler has started."""
+        return deque(maxlen=PROGRAMS_MAX)
 
 
 running_job: ContextVar[Running | None] = ContextVar("running_job", default=None)
@@ -63,7 +65,7 @@ def note_programs() -> None:
     def create_and_note(program: Any, *arguments: Any, **options: Any) -> None:
         create(program, *arguments, **options)
         if job := running_job.get():
-            job.programs.add(program)
+            job.programs.append(program.pid)
 
     subprocess.Popen.__init__ = create_and_note  # type: ignore[method-assign, assignment]
 
@@ -98,7 +100,9 @@ class Loop:
         self.call, self._thread = self._loop.call_soon_threadsafe, threading.get_ident()
         self.blocker: int | None = None  # The slot of the job that keeps the loop from turning.
         self._suspect: asyncio.Task[Any] | None = None
-        self._asked_at: float | None = None  # When `watch` gave the loop a callback that it has not run yet.
+        self._suspect_since = 0.0
+        self._has_turned = threading.Event()  # The loop has run the last callback that `watch` gave it.
+        self._has_turned.set()
         self._stack = ""
 
     def run_until(self, condition: Callable[[], object]) -> None:
@@ -138,12 +142,13 @@ class Loop:
 
     def watch(self, jobs: Iterable[Running]) -> None:
         """Another thread calls this regularly, to find out who blocks the loop."""
-        task, asked_at, now = asyncio.current_task(self._loop), self._asked_at, time.monotonic()
-        if asked_at is None or task is not self._suspect or not self._loop.is_running():
-            self._suspect, self._asked_at, self.blocker = task, now, None
-            if asked_at is None:
-                self.call(setattr, self, "_asked_at", None)
-        elif self.blocker is None and now - asked_at >= BLOCKED_SECONDS:
+        task, now = asyncio.current_task(self._loop), time.monotonic()
+        if has_turned := self._has_turned.is_set():
+            self._has_turned.clear()
+            self.call(self._has_turned.set)
+        if has_turned or task is not self._suspect or not self._loop.is_running():
+            self._suspect, self._suspect_since, self.blocker = task, now, None
+        elif self.blocker is None and now - self._suspect_since >= BLOCKED_SECONDS:
             job = next((job for job in jobs if task and (task is job.task or task in job.tasks)), None)
             self.blocker, self._stack = job.slot if job else NO_JOB, ""
             signal.pthread_kill(self._thread, SIGNAL)

@@ -373,7 +373,7 @@ class Pool:
 
     def kill_programs(self, process: Process, slot: Slot, own: list[int], scan: Scan) -> None:
         """A stopped handler can leave programs. Beside other jobs, we are sure only of those that `subprocess` has seen."""
-        left = system.programs(process.pid, scan(), time.monotonic() - slot.started_at)
+        left = system.programs(process.pid, scan(), time.monotonic() - slot.claimed_at)
         if len(process.slots) > 1:
             left = list(system.descendants(set(own).intersection(left), scan()))
         elif left:
@@ -459,7 +459,8 @@ class Pool:
         self.read(process)
         process.channel.close()
         end = "was killed" if process.is_killed else system.describe_exit(status)
-        if not process.is_killed and (status or process.slots) and self.application:
+        has_crashed = not process.is_killed and bool(status or any(not slot.pending for slot in process.slots.values()))
+        if has_crashed and self.application:
             log.error("process %d with %s %s", process.pid, process.job_names, end)
         begun = [slot for slot in process.slots.values() if self.memory.begun[slot.number]]
         for slot in list(process.slots.values()):
@@ -468,7 +469,7 @@ class Pool:
                 continue
             outcome = slot.pending or process.outcome_after_death(slot, end, is_alone=len(begun) == 1)
             slot.is_suspect = outcome.verb == "fail" and not slot.in_main_thread
-            if outcome.verb == "fail" and outcome.members["kind"] != "throttled" and not process.is_killed:
+            if outcome.verb == "fail" and outcome.members["kind"] != "throttled" and has_crashed:
                 self.errors.append(f"attempt {slot.claim['attempt']} of {slot.id} failed: {outcome.members['message']}")
             self.finish(slot, outcome)
         if process.pid and not self.application:
