@@ -258,7 +258,7 @@ def test_a_type_without_json_is_refused_when_it_is_declared() -> None:
 @pytest.mark.long
 def test_a_set_has_the_same_json_in_every_process() -> None:
     program = """if True:
-        import make_dataclass, dataclasses, pydantic
+        import dataclasses, pydantic
         from gaia_fleet import values
         Group = dataclasses.make_dataclass("Group", [("names", frozenset[str])], frozen=True)
         class Model(pydantic.BaseModel):
