@@ -68,7 +68,7 @@ class Scenario:
         assert response.status < 300, response.data
         return response.json()
 
-    def send(self, name: str, key: str, parameters: object = None, **options: Any) -> None:
+    def send(self, name: str, key: str, parameters: dict[str, Any] | None = None, **options: Any) -> None:
         self.fleet.type(f"shop.{name}.v1").using(key=key, **options).send(**parameters or {})
 
     def python_worker(self, **settings: str) -> Process:
