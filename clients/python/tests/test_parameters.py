@@ -85,6 +85,15 @@ def test_aliases_unpacked_keywords_marks_and_a_default_of_none_work() -> None:
         job.new("data:a", at=NOON, other=1)
 
 
+def test_another_member_cannot_replace_a_marked_parameter_with_an_alias() -> None:
+    def read(source: Annotated[ReadPath, pydantic.Field(alias="from")] = "data:a", **more: Any) -> str:
+        return source
+
+    job = declare(read)
+    result = testing.run(job.fleet.type(job.name).new(source="secret:b"))
+    assert result.error and result.error.code == "payload.invalid"
+
+
 @pytest.mark.parametrize("value", [(1, 2), NOON, uuid.uuid4(), {1: 2}, {1}, b"a", Parcel(1), [Parcel(1)]])
 def test_an_argument_without_an_annotation_never_arrives_as_another_type(value: object) -> None:
     for handler in (lambda value: None, lambda **keywords: None):

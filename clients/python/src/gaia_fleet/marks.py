@@ -1,8 +1,8 @@
 """Strings that name something that jobs share. A client can send a job with such a parameter only with a grant for its value.
 
-    @dataclass
-    class Export:
-        source: ReadPath  # "data:orders/may.csv" needs the grant read-file:data:orders/may.csv, or a wider one.
+    @fleet.job
+    def export(source: ReadPath) -> None:
+        ...  # "data:orders/may.csv" needs the grant read-file:data:orders/may.csv, or a wider one.
 
 The fleet finds them by the `format` in the type's JSON Schema.
 """

@@ -150,7 +150,13 @@ class Signature(Parameters):
             return arguments if self._named else {}
         if taken := arguments.keys() & self._reserved:
             raise ValueError(f"parameters.{min(taken)} has the name of the job's parameter; put a / after that parameter")
+        if taken := payload.keys() & self._aliased:  # The fleet has not checked the marks of such a member.
+            raise ValueError(f"parameters.{min(taken)} must be sent under its alias")
         return dict(arguments)
+
+    @cached_property
+    def _aliased(self) -> set[str]:
+        return self._named.keys() - values.schema(self.kind).get("properties", {}).keys()
 
     def spread(self, arguments: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
         """The arguments for a call. They go by position where they can, because a decorator's wrapper can have other names."""
