@@ -156,7 +156,7 @@ class Signature(Parameters):
 
     @cached_property
     def _aliased(self) -> set[str]:
-        return self._named.keys() - values.schema(self.kind).get("properties", {}).keys()
+        return set(self._named).difference(values.schema(self.kind).get("properties", {}))
 
     def spread(self, arguments: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
         """The arguments for a call. They go by position where they can, because a decorator's wrapper can have other names."""
