@@ -96,7 +96,7 @@ def test_the_nightly_run_reports_a_failed_part_and_can_be_retried_and_cancelled(
 def test_a_limit_for_subjects_holds_for_python_handlers(rig: Rig) -> None:
     rig.gaia("limit", "set", f"subject.{rig.subsystem}.*", "--concurrency", "2")
     jobs = [rig.send("plain", {"how": "checks"}, key=str(number), subject="acme") for number in range(4)]
-    rig.worker()
+    rig.worker("--processes", "3", "--preload")
     rig.wait_for("start", 2)
     rig.send("echo", key="other", subject="other").result(PATIENCE)
     assert rig.events() == ["start", "start", "other"]

@@ -390,7 +390,7 @@ def scene(tmp_path: Path) -> Iterator[Scene]:
         cleanup.callback(scene.rig.processes.kill)
         for subsystem in "unruly", "other":
             servers.gaia("subsystem", "add", subsystem)
-        scene.rig.worker()
+        scene.rig.worker("--processes", "2")
         (supervisor := threading.Thread(target=scene.supervise)).start()
         cleanup.callback(supervisor.join)
         cleanup.callback(scene.has_ended.set)
