@@ -43,7 +43,7 @@ def test_async_code_sends_jobs_while_many_of_its_tasks_wait_for_results(rig: Rig
         rig.open()
         assert await asyncio.gather(*waits) == [slow.result(PATIENCE)] * 39
 
-    rig.worker()
+    rig.worker("--threads", "2")
     asyncio.run(main())
 
 

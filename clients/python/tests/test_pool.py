@@ -9,6 +9,7 @@ import textwrap
 from pathlib import Path
 from typing import Any
 
+import psycopg
 import pytest
 import urllib3
 from rig import PATIENCE, Process, Rig, ended, free_port, record, until
@@ -244,6 +245,18 @@ def test_a_job_that_waits_for_a_process_is_given_back_and_loses_nothing(rig: Rig
 def test_an_option_for_the_other_kind_of_handlers_is_refused(rig: Rig, option: str, types: str) -> None:
     worker = start(rig, option, "--types", types)
     assert (worker.wait(PATIENCE), f"{option[:-2]} is for" in rig.processes.log(worker)) == (78, True)
+
+
+@pytest.mark.long
+def test_an_outcome_that_the_database_turns_away_does_not_keep_the_only_process_idle(rig: Rig) -> None:
+    start(rig)
+    job = rig.send("pid", {"gate": "gate"})
+    rig.wait_for("k")
+    with psycopg.connect(rig.servers.database_url) as connection:
+        connection.execute("select from gaia.job where subsystem = %s for update", [rig.subsystem])
+        rig.open()
+        rig.send("pid", key="next").result(PATIENCE)
+    assert ended(job) == ("succeeded", 1, [])
 
 
 # Claiming ahead

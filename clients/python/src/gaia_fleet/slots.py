@@ -60,6 +60,7 @@ class Slot:
         self.grace_ends_at = 0.0  # Until then, a step with an undo can delay that.
         self.pending: Outcome | None = None  # That of a handler whose threads or tasks still run. It counts after a kill.
         self.is_hung = False
+        self.is_held_up = False  # The database has turned its outcome away, so the worker needs another slot.
         self.progress: dict[str, Any] = {}
         self.sent_progress = self.progress
         self.lines: list[dict[str, Any]] = []  # The last lines of its log, which the fleet does not have yet.

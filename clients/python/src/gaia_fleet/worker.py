@@ -231,7 +231,8 @@ class Epoch:
                 # The fleet gives a worker no more jobs than it has slots, and shows people how many of them are in use.
                 if self.pool.room(self.has_backlog) + self.pool.running > self.pool.slots:
                     prefetch_ends_at = time.monotonic() + PREFETCH_SECONDS
-                slots = self.pool.slots + (self.pool.limits.prefetch if time.monotonic() < prefetch_ends_at else 0)
+                slots = self.pool.slots + sum(slot.is_held_up for slot in self.slots.values())
+                slots += self.pool.limits.prefetch if time.monotonic() < prefetch_ends_at else 0
                 if (slots := min(slots, JOBS_MAX)) == registered:
                     if not self.can_claim(registered):
                         self.changed.wait(self.sweep_seconds)
@@ -341,6 +342,8 @@ class Epoch:
     def hold(self, batch: list[Report]) -> None:
         with self.changed:
             self.held_up += batch
+            for report in batch:
+                report.slot.is_held_up = True
 
     def repeat_held_up(self) -> None:
         """One by one, because only some of them may be locked or refused."""
