@@ -269,7 +269,9 @@ def test_short_jobs_are_claimed_ahead_but_none_stays_behind_a_long_one(rig: Rig)
     rig.wait_for("500")
     until(lambda: states(rig)["running"] == 2)
     assert [ended(job) for job in jobs[301:400]] == [("succeeded", 1, [])] * 99
-    assert rig.sql("select from gaia.job where subsystem = %s and token > 0 group by claimed_at having count(*) > 2", rig.subsystem)
+    assert rig.sql(
+        "select from gaia.job where subsystem = %s and token > 0 group by claimed_at having count(*) > 2", rig.subsystem
+    )
     rig.open()
     until(lambda: states(rig) == {"succeeded": 600})
     assert rig.sql("select max(attempt) from gaia.job where subsystem = %s", rig.subsystem) == [(1,)]
