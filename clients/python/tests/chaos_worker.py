@@ -12,34 +12,17 @@ import socket
 import subprocess
 import threading
 import time
-from dataclasses import dataclass, replace
+from contextlib import suppress
 from datetime import timedelta
 from urllib.parse import urlsplit
 
-from gaia_fleet import Failure, Fleet, Job, PlainJob
-from gaia_fleet.system import resident_bytes
+from gaia_fleet import Failure, Fleet, Job, PlainJob, Stopped
+from gaia_fleet.system import private_bytes
 
-LEAK_BYTES = 100 << 20  # Above the worker's --max-memory, and below the checker's limit for a process.
+LEAK_BYTES = 90 << 20  # Above a new process and the worker's --max-memory together, and below the checker's limit for a process.
 fleet = Fleet()
 leaked: list[object] = []
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-
-
-@dataclass
-class EffectWork:
-    ms: int
-    failures: int
-    nonce: str
-    group: str | None = None
-
-
-@dataclass
-class StepsWork:
-    role: str
-    child: str
-    fails: bool
-    doubt: str
-    hasUndo: bool  # Always false here. A Swift session that runs the child needs the member.
 
 
 async def report(job: Job | PlainJob, step: str, nonce: str, more: dict[str, str]) -> None:
@@ -58,19 +41,20 @@ async def report(job: Job | PlainJob, step: str, nonce: str, more: dict[str, str
 
 
 @fleet.job("pulled.effect.v1")
-async def effect(work: EffectWork, job: Job) -> None:
-    group = {"group": work.group} if work.group else {}
+async def effect(job: Job, ms: int, failures: int, nonce: str, group: str | None = None) -> None:
+    more = {"group": group} if group else {}
     if group:
-        await report(job, "begin", work.nonce, group)
-    await asyncio.sleep(work.ms / 1000)
+        await report(job, "begin", nonce, more)
+    await asyncio.sleep(ms / 1000)
     job.progress(note=f"attempt {job.attempt}")
-    await report(job, "effect", work.nonce, group)
-    if job.attempt <= work.failures:
+    await report(job, "effect", nonce, more)
+    if job.attempt <= failures:
         raise Failure("fails on purpose")
 
 
 @fleet.job("pulled.steps.v1")
-async def steps(work: StepsWork, job: Job) -> str:
+async def steps(job: Job, role: str, child: str, fails: bool, doubt: str, hasUndo: bool) -> str:
+    # `hasUndo` is always false here. A Swift session that runs the child needs the member.
     async def have_effect(name: str) -> None:
         await report(job, "effect", "first", {"stepName": name})
         await asyncio.sleep(0.15)  # So that faults hit steps between their effect and their record.
@@ -92,22 +76,22 @@ async def steps(work: StepsWork, job: Job) -> str:
         await step(f"read-{number}-{await job.signal('go', str, step=f'signal-{number}')}")
 
     await step("begin")
-    if work.fails:
+    if fails:
         raise Failure("fails permanently on purpose", kind="permanent")
-    if work.role == "order":
-        await job.step_at_most_once("charge", charge, work.doubt if job.token == 1 else "never")
+    if role == "order":
+        await job.step_at_most_once("charge", charge, doubt if job.token == 1 else "never")
         await job.sleep("pause", timedelta(milliseconds=500))
         await read(1)
-        if await job.call("call", steps, replace(work, role="ship"), key=work.child) != "ship":
+        if await job.call("call", steps.using(key=child).new("ship", child, fails, doubt, hasUndo)) != "ship":
             raise Failure("the call has returned a wrong output", kind="permanent")
         await read(2)
     await step("end")
-    return work.role
+    return role
 
 
-def begin_unruly(work: EffectWork, job: PlainJob, step: str) -> socket.socket:
+def begin_unruly(nonce: str, job: PlainJob, step: str) -> socket.socket:
     """Returns a socket that stays open in this process. The run fails if /proc/net/unix still has its name at the end."""
-    asyncio.run(report(job, step, work.nonce, {}))
+    asyncio.run(report(job, step, nonce, {}))
     mark = socket.socket(socket.AF_UNIX)
     mark.bind(f"\0{os.environ['CHAOS_MARK']}{job.token}:{job.key}")
     leaked.append(mark)
@@ -119,23 +103,25 @@ def start_program(mark: socket.socket) -> None:
     leaked.append(subprocess.Popen(["sleep", "3600"], pass_fds=[mark.fileno()], start_new_session=True))
 
 
-def hang(work: EffectWork, job: PlainJob) -> None:
-    start_program(begin_unruly(work, job, "attempt"))
+def hang(job: PlainJob, nonce: str) -> None:
+    start_program(begin_unruly(nonce, job, "attempt"))
+    with suppress(Stopped):
+        threading.Event().wait()
     threading.Event().wait()
 
 
-def leak(work: EffectWork, job: PlainJob) -> None:
-    begin_unruly(work, job, "effect")
-    while resident_bytes(os.getpid()) < LEAK_BYTES:
+def leak(job: PlainJob, nonce: str) -> None:
+    begin_unruly(nonce, job, "effect")
+    while private_bytes(os.getpid()) < LEAK_BYTES:
         leaked.append(b"x" * (1 << 20))
 
 
-def crash(work: EffectWork, job: PlainJob) -> None:
-    start_program(begin_unruly(work, job, "attempt"))
+def crash(job: PlainJob, nonce: str) -> None:
+    start_program(begin_unruly(nonce, job, "attempt"))
     ctypes.string_at(0)
 
 
-# One worker gives each job a process, and the jobs of the other share one. Each selects its types with --types.
+# One worker has the default pool, and the other has threads. Each selects its types with --types.
 for mode in ("alone", "shared"):
     fleet.job(f"unruly.hang-{mode}.v1", attempts=1, timeout=timedelta(seconds=2))(hang)
     fleet.job(f"unruly.leak-{mode}.v1")(leak)

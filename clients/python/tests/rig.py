@@ -187,12 +187,14 @@ class Rig:
         return self.servers.plain | own | {"TEST_SUBSYSTEM": self.subsystem, "TEST_FOLDER": str(self.folder)}
 
     def worker(self, *options: str, fleet: str = "handlers:fleet", folder: Path = Path(__file__).parent) -> Process:
-        process = self.processes.start([sys.executable, "-m", "gaia_fleet", "worker", fleet, *options], self.environment, folder)
+        """It has one process, unless the options say otherwise."""
+        command = [sys.executable, "-m", "gaia_fleet", "worker", fleet, "--processes=1", *options]
+        process = self.processes.start(command, self.environment, folder)
         until(lambda: " is worker " in self.processes.log(process) or process.poll() is not None)
         return process
 
-    def send(self, name: str, parameters: object = None, key: str = "k", **options: Any) -> Handle[Any]:
-        return self.fleet.type(f"{self.subsystem}.{name}.v1").send({} if parameters is None else parameters, key=key, **options)
+    def send(self, name: str, parameters: dict[str, Any] | None = None, key: str = "k", **options: Any) -> Handle[Any]:
+        return self.fleet.type(f"{self.subsystem}.{name}.v1").using(key=key, **options).send(**parameters or {})
 
     def events(self) -> list[str]:
         return (self.folder / "events").read_text().splitlines()

@@ -3,7 +3,14 @@
 The modules, in the order in which to read them:
 
 Sending
-    fleet        declares job types, sends jobs, and waits for results
+    fleet        the entry point: declares job types, and reaches the fleet
+    client       what it shares with its job types and handles
+    definitions  a handler with its name and its rules
+    forms        the forms of a handler, for type checkers
+    job_types    makes and sends the jobs of one type
+    parameters   turns arguments into a payload, and back
+    keys         makes the key of a job that has none
+    handles      follows a job or a run, and waits for a result
     options      the options of a job
     values       converts values to JSON and back, or refuses them
     schemas      describes types to the fleet
@@ -31,8 +38,13 @@ The worker: supervisor ──▶ fork server ──▶ children
     command      the program `gaia-fleet`, whose process is the supervisor
     worker       the supervisor holds the lease, claims jobs, and reports outcomes
     pool         the supervisor gives jobs to children, and replaces or kills them
-    forkserver   the process that imports the application, and forks the children
+    slots        what the supervisor knows about each job and each child
+    forkserver   the process that starts the children, and kills them if the supervisor fails
+    boot         the script of a new child, which imports the application
     child        a process that runs handlers
+    interrupts   raises Stopped in a plain handler, from a signal
+    loop         the event loop of a child
+    logs         keeps the worker's own log working
     system       sockets, signals and /proc
     health       answers health checks
 
@@ -46,6 +58,7 @@ Optional
 
 from .attempt import JobFacts
 from .declarations import StepOptions, Undo
+from .definitions import Rules
 from .errors import (
     Busy,
     CallFailed,
@@ -60,16 +73,18 @@ from .errors import (
     Stopped,
     Suspended,
 )
-from .fleet import Fleet, Handle, JobFunction, JobType, Run
+from .fleet import Fleet
+from .handles import Handle, Run
 from .hooks import Hooks
 from .job import Job, PlainJob, Upstream
+from .job_types import JobFunction, JobType
 from .marks import CommandName, CredentialName, ReadPath, WritePath
 from .options import NewJob, Options, Schedule, always, on_failure
 
 __version__ = "0.1.0"
 __all__ = [
     "Busy", "CallFailed", "Cancelled", "CommandName", "CredentialName", "Failure", "Fleet", "FleetError", "Handle", "Hooks",
-    "Job", "JobError", "JobFacts", "JobFunction", "JobType", "NewJob", "Options", "PlainJob", "ReadPath", "Run", "Schedule",
-    "SignalTimedOut", "Snooze", "StepError", "StepFailed", "StepOptions", "Stopped", "Suspended", "Undo", "Upstream", "WritePath",
-    "always", "on_failure",
+    "Job", "JobError", "JobFacts", "JobFunction", "JobType", "NewJob", "Options", "PlainJob", "ReadPath", "Rules", "Run",
+    "Schedule", "SignalTimedOut", "Snooze", "StepError", "StepFailed", "StepOptions", "Stopped", "Suspended", "Undo", "Upstream",
+    "WritePath", "always", "on_failure",
 ]  # fmt: skip
