@@ -20,7 +20,7 @@ import sys
 from contextlib import ExitStack
 
 from arguments import Choice, parse
-from checkout import PROGRAMS, PYTHON, ROOT, run_step
+from checkout import BUILD, PROGRAMS, PYTHON, ROOT, run_step
 from console import Stopwatch, fail, say
 from object_store import WEED, start_object_store
 from processes import exit_on_signals, ignore_signals
@@ -38,6 +38,14 @@ def provide_tools(choice: Choice, cleanup: ExitStack) -> None:
             os.environ["GAIA_TEST_PGVECTOR"] = str(install_pgvector(cleanup))
         else:
             say("skipping the tests with pgvector, because micromamba is not installed")
+    if choice.needs_django:
+        run_step("wagtail", BUILD / "wagtail")
+        os.environ["GAIA_TEST_WAGTAIL"] = str(BUILD / "wagtail")
+        if can_install or (BUILD / "django/conda").exists():
+            run_step("django", BUILD / "django")
+            os.environ["GAIA_TEST_DJANGO"] = str(BUILD / "django")
+        else:
+            say("skipping the tests with Django 6, because micromamba is not installed")
     if can_install or WEED.exists():
         os.environ["GAIA_TEST_S3_URL"] = start_object_store(cleanup)
     else:

@@ -19,6 +19,10 @@ class Choice:
         is_named = any(part.name in ("features", "upgrade") for part in self.parts)
         return self.is_long and (is_named or any("Memory" in word for word in self.selection))
 
+    @property
+    def needs_django(self) -> bool:
+        return self.is_long and any(part.name == "python" for part in self.parts)
+
 
 def parse(arguments: list[str]) -> Choice:
     """Ends the program after --list, and at a wrong argument."""

@@ -114,15 +114,15 @@ class Servers:
 
 
 @contextlib.contextmanager
-def private_database() -> Iterator[str]:
-    """The URL of a new database."""
+def private_database(template: str = "template1") -> Iterator[str]:
+    """The URL of a new database, which is a copy of `template`."""
     name, server = f"python_{secrets.token_hex(6)}", urlsplit(os.environ["GAIA_TEST_DATABASE_URL"])
 
     def execute(statement: str) -> None:
         with psycopg.connect(server.geturl(), autocommit=True) as connection:
             connection.execute(statement.encode())
 
-    execute(f"create database {name}")
+    execute(f"create database {name} template {template}")
     try:
         yield server._replace(path=f"/{name}").geturl()
     finally:

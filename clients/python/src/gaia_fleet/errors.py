@@ -65,6 +65,10 @@ class Failure(_Copyable, Exception):
         self.kind, self.code, self.retry_after = kind, code, retry_after
 
 
+class Relabelled(Failure):
+    """Gives another error a code. The job's record gets the traceback of that error, which is the `__cause__` of this one."""
+
+
 class Snooze(_Copyable, Exception):
     """Raise this to run the job again later. It uses no attempt."""
 

@@ -12,7 +12,7 @@ from . import threads, traces
 from .attempt import Attempt, Outcome, cause_of, current, result_members, traceback_of
 from .branches import Rank
 from .connection import in_thread, log
-from .errors import Cancelled, Failure, StepFailed, Suspended
+from .errors import Cancelled, Failure, Relabelled, StepFailed, Suspended
 from .hooks import Hooks, around
 from .interrupts import interruptible
 from .job import Job, PlainJob
@@ -106,6 +106,7 @@ def _conclude(attempt: Attempt, job: Job | PlainJob, error: BaseException) -> Ou
     trace = None if isinstance(cause, Suspended) else error  # That would show only the inside of this package.
     if outcome.verb == "fail" and trace is not None and not isinstance(cause, Cancelled):
         origin = attempt.step_errors.get(cause.step, trace) if isinstance(cause, StepFailed) else trace
+        origin = origin.__cause__ if isinstance(origin, Relabelled) and origin.__cause__ is not None else origin
         outcome = replace(outcome, members=outcome.members | {"traceback": traceback_of(origin)})
     kind, reason = outcome.members.get("kind"), outcome.members.get("message", "it has stopped in an at-most-once step")
     is_last = ending is None and (1 if steps and steps.has_progressed else job.attempt) >= attempt.claim["max_attempts"]

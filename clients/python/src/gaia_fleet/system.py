@@ -65,7 +65,8 @@ class SharedMemory:
 
     @staticmethod
     def create() -> int:
-        if sys.platform == "linux":  # A container may have no folder that we can write to.
+        # A container may have no folder that we can write to. But some builds for Linux lack this function, such as conda's.
+        if sys.platform == "linux" and hasattr(os, "memfd_create"):
             descriptor = os.memfd_create("gaia-fleet")
         else:
             descriptor, path = tempfile.mkstemp()

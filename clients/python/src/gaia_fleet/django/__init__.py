@@ -1,9 +1,12 @@
 """A Django app. Add "gaia_fleet.django" to INSTALLED_APPS, and declare jobs on this `fleet` in the `tasks.py` of your apps.
 
-    apps         imports the tasks
-    connections  the hooks that close database connections
-    backend      a backend for `django.tasks`
-    worker       the module that `manage.py gaia_worker` gives to the worker
+    apps          imports the tasks
+    connections   the hooks that close database connections
+    worker        the module that `manage.py gaia_worker` gives to the worker
+    backend       a backend for `django.tasks`, which enqueues tasks and gets their results
+    task_options  its OPTIONS, with the defaults for Wagtail
+    handler       runs its tasks in the worker
+    results       translates between its tasks and our jobs
 """  # fmt: skip
 
 from django.conf import settings

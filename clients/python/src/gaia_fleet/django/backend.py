@@ -1,52 +1,21 @@
-"""A backend for `django.tasks`. Each queue is a subsystem, and its tasks are jobs of the type QUEUE.django-task.v1."""
+"""A backend for `django.tasks`. A task is a job of the type SUBSYSTEM.django-task.v1, and its payload names the function."""
 
 import re
-import socket
-import sys
-import uuid
-from dataclasses import replace
-from datetime import datetime, timedelta
-from importlib import import_module
+import secrets
+from collections.abc import Callable, Sequence
+from datetime import timedelta
+from functools import partial
 from typing import Any
 
-import django
-from django.apps import apps
-from django.core.exceptions import ImproperlyConfigured
+from django.db import DEFAULT_DB_ALIAS, connections
 from django.utils import timezone
-from django.utils.module_loading import import_string
 
-from ..attempt import Unstorable
-from ..errors import Failure, Snooze
-from ..job import PlainJob
+from ..errors import FleetError
 from . import fleet
+from .results import BaseTaskBackend, InvalidTask, exceptions, find_task, from_payload, from_record, signals, to_payload
+from .task_options import TaskOptions
 
-_API = "django.tasks" if django.VERSION >= (6, 0) else "django_tasks"  # Older versions need the package django-tasks.
-base, signals, exceptions = (import_module(f"{_API}.{name}") for name in ("base", "signals", "exceptions"))
-BaseTaskBackend: Any = import_string(f"{_API}.backends.base.BaseTaskBackend")
-TaskResult: Any = base.TaskResult
-Status = base.TaskResultStatus
-
-_TYPE = "{queue}.django-task.v1"
-_RAISED = "raised:"  # An error code with this prefix names the class of the task's exception.
-_STATUSES = {
-    "running": Status.RUNNING,
-    "succeeded": Status.SUCCESSFUL,
-    "discarded": Status.FAILED,
-    "cancelled": Status.FAILED,
-    "indeterminate": Status.FAILED,
-}
-
-
-class _Result(TaskResult):
-    """A task can succeed although its value cannot be stored. That must not look as if it had returned None."""
-
-    __slots__ = ()
-
-    @property
-    def return_value(self) -> Any:
-        if isinstance(value := super().return_value, Unstorable):
-            raise ValueError(f"the task has succeeded, but its value was not stored: {value.reason}")
-        return value
+_KEY_BYTES = 11  # Django promises ids of less than 64 characters, and the name of a subsystem can have 40.
 
 
 class FleetBackend(BaseTaskBackend):
@@ -54,104 +23,87 @@ class FleetBackend(BaseTaskBackend):
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
-        if not self.queues or not all(re.fullmatch(r"[a-z][a-z0-9-]{0,39}", queue) for queue in self.queues):
-            raise ImproperlyConfigured(f"the QUEUES of '{alias}' must name subsystems, in lower-case letters, digits and hyphens")
-        if not self.options.keys() <= {"ATTEMPTS", "TIMEOUT"}:
-            raise ImproperlyConfigured(f"the OPTIONS of '{alias}' can have only the keys ATTEMPTS and TIMEOUT")
+        self.rules = TaskOptions.read(alias, self.options)
+
+    def type_of(self, queue: str) -> str:
+        """A queue in QUEUES has its own subsystem. A worker cannot know the names of other queues, so these share one."""
+        return f"{_subsystem_name(queue) if self.queues else fleet.subsystem}.django-task.v1"
+
+    @property
+    def types(self) -> set[str]:
+        return {self.type_of(queue) for queue in self.queues or [""]}
+
+    def validate_task(self, task: Any) -> None:
+        super().validate_task(task)
+        if task.run_after is not None and task in self.rules.one_at_a_time:
+            raise InvalidTask(f"{task.module_path} is in ONE_AT_A_TIME, so run_after would hold up its later calls; remove one")
 
     def enqueue(self, task: Any, args: Any, kwargs: dict[str, Any]) -> Any:
         self.validate_task(task)
-        if _find(task.module_path).func is not task.func:
+        if find_task(task.module_path).func is not task.func:
             raise ValueError(f"{task.module_path} is the name of another task; rename one of them")
-        key, now = uuid.uuid4().hex, timezone.now()
-        result = self._result(task, f"{task.queue_name}/{key}", {"args": args, "kwargs": kwargs}, enqueued_at=now)
-        payload = {"task": task.module_path, "args": result.args, "kwargs": result.kwargs}
-        # A job with a delay goes to the ledger, and not through the broker. So `get_result` finds it at once.
-        delay = max(timedelta(seconds=(task.run_after or now).timestamp() - now.timestamp()), timedelta(milliseconds=1))
-        fleet.type(_TYPE.format(queue=task.queue_name)).using(key=key, priority=int(task.priority), delay=delay).send(**payload)
-        signals.task_enqueued.send(type(self), task_result=result)
+        # In Django, each call is a new task. So the key is random, also in a task that is retried.
+        name, key = self.type_of(task.queue_name), secrets.token_hex(_KEY_BYTES)
+        payload = to_payload(task, self.alias, args, kwargs)
+        result = from_payload(task, f"{name.partition('.')[0]}/{key}", self.alias, payload)
+        job_type = fleet.type(name).using(key=key, priority=int(task.priority))
+        if task in self.rules.one_at_a_time:
+            job_type = job_type.using(group=_group_name(name, task), group_failure="skip")
+
+        def send(transaction: object = None) -> None:
+            try:
+                job_type.using(delay=_delay(task), transaction=transaction).send(**payload)
+            except FleetError as error:
+                if error.code == "invalid_job":
+                    error.add_note(f"If the queue '{task.queue_name}' is new, start `manage.py gaia_worker` first.")
+                raise
+            signals.task_enqueued.send(type(self), task_result=result)
+
+        in_transaction = [one for one in connections.all(initialized_only=True) if _is_in_transaction(one)]
+        if self.rules.enqueue == "in_transaction" and connections[DEFAULT_DB_ALIAS] in in_transaction:
+            send(connections[DEFAULT_DB_ALIAS])
+        elif self.rules.enqueue != "at_once" and in_transaction:
+            job_type.new(**payload)  # An error in the arguments must come now, while it can still roll the transaction back.
+            _after_commits(in_transaction, send)
+        else:
+            send()
         return result
 
     def get_result(self, result_id: str) -> Any:
-        queue, _, key = result_id.partition("/")
-        record = fleet.handle(result_id).record() if queue in self.queues and re.fullmatch(r"[0-9a-f]{32}", key) else None
-        if record is None or record["type"] != _TYPE.format(queue=queue) or record.get("details_removed"):
+        subsystem, _, key = str(result_id).partition("/")
+        name = f"{subsystem}.django-task.v1"
+        record = fleet.handle(result_id).record() if name in self.types and re.fullmatch(r"[0-9a-f]{1,200}", key) else None
+        if record is None or record["type"] != name or record.get("details_removed"):
             raise exceptions.TaskResultDoesNotExist(result_id)
-        task = _find(record["payload"]["task"]).using(backend=self.alias, queue_name=queue, priority=record["priority"])
-        errors = record.get("errors", [])
-        # The fleet knows the workers of the failed attempts, and that of the latest one.
-        workers = {error["attempt"]: error["worker"] for error in errors}
-        attempts = range(1, record["attempt"] + 1) if record.get("claimed_at") else ()
-        result = self._result(
-            task,
-            result_id,
-            record["payload"],
-            status=_STATUSES.get(record["state"], Status.READY),
-            enqueued_at=_time(record["created_at"]),
-            started_at=_time(record.get("started_at")),
-            last_attempted_at=_time(record.get("claimed_at")),
-            finished_at=_time(record.get("finished_at")),
-            errors=[_task_error(error["code"], error["message"]) for error in errors],
-            worker_ids=[workers.get(attempt, record.get("worker", "")) for attempt in attempts],
-        )
-        return _with_value(result, Unstorable(record["output_error"]) if "output_error" in record else record.get("output"))
-
-    def declare_handlers(self) -> None:
-        options = {name.lower(): value for name, value in self.options.items()}
-        for queue in sorted(self.queues):
-            fleet.job(_TYPE.format(queue=queue), **options)(self._run)
-
-    def _run(self, job: PlainJob, /, **payload: Any) -> Any:
-        """Runs a task of django.tasks."""
-        task, now = _find(payload["task"]).using(backend=self.alias, queue_name=job.id.partition("/")[0]), timezone.now()
-        workers = [socket.gethostname()] * job.attempt  # Django counts the attempts by this list.
-        result = self._result(task, job.id, payload, status=Status.RUNNING, last_attempted_at=now, worker_ids=workers)
-        signals.task_started.send(type(self), task_result=result)
-        context = [base.TaskContext(task_result=result)] if task.takes_context else []
-        try:
-            output = task.call(*context, *result.args, **result.kwargs)
-        except (Failure, Snooze):
-            raise
-        except Exception as error:
-            code, message = f"{_RAISED}{type(error).__module__}.{type(error).__qualname__}", f"{type(error).__name__}: {error}"
-            failed = replace(result, status=Status.FAILED, finished_at=timezone.now(), errors=[_task_error(code, message)])
-            if job.attempt >= job._attempt.claim["max_attempts"]:
-                signals.task_finished.send_robust(type(self), task_result=failed)
-            raise Failure(message, code=code) from error
-        try:
-            output = base.normalize_json(output)
-        except (TypeError, ValueError) as error:  # A retry would only repeat the effect of the task.
-            output = Unstorable(f"the result of the task is not JSON data: {error}")
-        finished = replace(result, status=Status.SUCCESSFUL, finished_at=timezone.now())
-        # The task has had its effect, so the error of a receiver must not cause a retry. Django logs it.
-        signals.task_finished.send_robust(type(self), task_result=_with_value(finished, output))
-        return output
-
-    def _result(self, task: Any, job: str, payload: dict[str, Any], **known: Any) -> Any:
-        members: dict[str, Any] = dict.fromkeys(["enqueued_at", "started_at", "last_attempted_at", "finished_at"])
-        members |= {"status": Status.READY, "errors": [], "worker_ids": [], **known}
-        return _Result(task=task, id=job, backend=self.alias, args=payload["args"], kwargs=payload["kwargs"], **members)
+        if "payload" not in record:
+            raise FleetError(403, "missing_grant", f"the result of {result_id} needs the grant read:{subsystem}")
+        return from_record(result_id, self.alias, record)
 
 
-def _find(path: str) -> Any:
-    """The path comes from a payload. So we import only modules of installed apps, and call nothing but a task."""
-    module, _, name = path.rpartition(".")
-    if apps.get_containing_app_config(module) and not module.endswith("__main__"):
-        import_module(module)
-    if not isinstance(task := getattr(sys.modules.get(module), name, None), base.Task):
-        raise LookupError(f"there is no task {path}; declare it with @task in a module of an installed app")
-    return task
+def _subsystem_name(queue: str) -> str:
+    """Django allows any name. Two queues can get the same subsystem, which does no harm, because the payload has the queue."""
+    name = re.sub(r"[^a-z0-9_-]", "-", queue.lower())
+    return (name if name[:1].isalpha() else f"queue-{name}")[:40]
 
 
-def _with_value(result: Any, value: object) -> Any:
-    object.__setattr__(result, "_return_value", value)  # Django gives backends no other way.
-    return result
+def _group_name(job_type: str, task: Any) -> str:
+    """A name that begins with the type needs no grant. It can have 200 bytes."""
+    return f"{job_type}/{task.module_path.encode()[-140:].decode(errors='ignore')}"
 
 
-def _task_error(code: str, message: str) -> Any:
-    path = code.removeprefix(_RAISED) if code.startswith(_RAISED) else "gaia_fleet.JobError"
-    return base.TaskError(exception_class_path=path, traceback=message)
+def _delay(task: Any) -> timedelta:
+    """A job with a delay goes to the ledger, and not through the broker. So `get_result` finds it at once."""
+    seconds = task.run_after.timestamp() - timezone.now().timestamp() if task.run_after else 0
+    return max(timedelta(seconds=seconds), timedelta(milliseconds=1))
 
 
-def _time(text: str | None) -> datetime | None:
-    return datetime.fromisoformat(text) if text else None
+def _is_in_transaction(database: Any) -> bool:
+    return bool(database.in_atomic_block or (database.connection is not None and not database.get_autocommit()))
+
+
+def _after_commits(databases: Sequence[Any], action: Callable[[], None]) -> None:
+    """We cannot know which of the open transactions has the task's rows, so we wait for each."""
+    if databases:
+        databases[0].on_commit(partial(_after_commits, databases[1:], action))
+    else:
+        action()

@@ -15,9 +15,12 @@ __all__ = ["fleet"]
 django.setup()
 if not apps.is_installed("gaia_fleet.django"):
     raise ImproperlyConfigured("add 'gaia_fleet.django' to INSTALLED_APPS")
-for alias, params in getattr(settings, "TASKS", {}).items():
-    if hasattr(backend := import_string(params["BACKEND"]), "declare_handlers"):
-        backend(alias, params).declare_handlers()
+_classes = {alias: import_string(params["BACKEND"]) for alias, params in getattr(settings, "TASKS", {}).items()}
+# Django 5 can lack `django_tasks`, so we import our own modules for it only if the settings use them.
+if _backends := [kind(alias, settings.TASKS[alias]) for alias, kind in _classes.items() if hasattr(kind, "type_of")]:
+    from .handler import declare_handlers
+
+    declare_handlers(_backends)
 
 # The application may have used its databases while it was imported. With `--preload`, the processes are forked after this.
 # They must not share a socket, and the threads of a pool do not survive a fork.

@@ -7,8 +7,15 @@ SUBSYSTEM, _url = os.environ["TEST_SUBSYSTEM"], urlsplit(os.environ["TEST_DATABA
 _tasks = [] if django.VERSION >= (6, 0) else ["django_tasks"]
 
 INSTALLED_APPS = ["gaia_fleet.django", *_tasks, "shop"]
-FLEET = {"URL": os.environ["TEST_URL"], "TOKEN": os.environ["TEST_TOKEN"]}
-TASKS = {"default": {"BACKEND": "gaia_fleet.django.backend.FleetBackend", "QUEUES": [SUBSYSTEM], "OPTIONS": {"ATTEMPTS": 2}}}
+FLEET = {"URL": os.environ["TEST_URL"], "TOKEN": os.environ["TEST_TOKEN"], "SUBSYSTEM": SUBSYSTEM}
+_any_queue = {"BACKEND": "gaia_fleet.django.backend.FleetBackend", "QUEUES": [], "OPTIONS": {"ATTEMPTS": 2}}
+TASKS = {
+    "default": {**_any_queue, "QUEUES": [SUBSYSTEM, f"{SUBSYSTEM}.Bulk Mail"]},
+    "any": _any_queue,
+    "ordered": {**_any_queue, "OPTIONS": {"ATTEMPTS": 2, "ONE_AT_A_TIME": ["shop.tasks.*"]}},
+    "on_commit": {**_any_queue, "OPTIONS": {"ATTEMPTS": 2, "ENQUEUE": "on_commit"}},
+    "in_transaction": {**_any_queue, "OPTIONS": {"ATTEMPTS": 2, "ENQUEUE": "in_transaction"}},
+}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 DATABASES = {
     "default": {

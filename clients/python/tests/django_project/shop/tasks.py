@@ -55,6 +55,11 @@ def leak(job: PlainJob) -> None:
 
 
 @task(queue_name=SUBSYSTEM)
+def echo(value: object) -> object:
+    return value
+
+
+@task(queue_name=SUBSYSTEM)
 def measure() -> object:
     return object()
 

@@ -1,0 +1,1 @@
+"""An ordinary Wagtail site. Only its settings know about the fleet."""
