@@ -16,6 +16,7 @@ from .results import BaseTaskBackend, InvalidTask, exceptions, find_task, from_p
 from .task_options import TaskOptions
 
 _KEY_BYTES = 11  # Django promises ids of less than 64 characters, and the name of a subsystem can have 40.
+_GROUP_BACKOFF = "exponential 1s 5s"  # While a task waits for its retry, it holds up the later ones of its group.
 
 
 class FleetBackend(BaseTaskBackend):
@@ -48,7 +49,7 @@ class FleetBackend(BaseTaskBackend):
         result = from_payload(task, f"{name.partition('.')[0]}/{key}", self.alias, payload)
         job_type = fleet.type(name).using(key=key, priority=int(task.priority))
         if task in self.rules.one_at_a_time:
-            job_type = job_type.using(group=_group_name(name, task), group_failure="skip")
+            job_type = job_type.using(group=_group_name(name, task), group_failure="skip", backoff=_GROUP_BACKOFF)
 
         def send(transaction: object = None) -> None:
             try:

@@ -121,6 +121,9 @@ def test_tasks_that_run_one_at_a_time_keep_their_order_and_go_on_after_a_failure
     failed, later = map(finished, [task.enqueue(2), task.enqueue(0)])
     assert (failed.status, later.status) == ("FAILED", "SUCCESSFUL")
     assert failed.finished_at <= later.started_at
+    with connection.cursor() as cursor:
+        cursor.execute("select backoff from gaia.job where subsystem = %s and key = %s", failed.id.split("/"))
+        assert cursor.fetchall() == [("exponential 1s 5s",)]
     with pytest.raises(Exception, match="run_after would hold up"):
         task.using(run_after=timezone.now())
 
