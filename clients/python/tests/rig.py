@@ -86,6 +86,7 @@ class Servers:
         self.gaia("topology", "apply")
         grants = ["work:*", "enqueue:*", "read:*", "cancel:*", "signal:*", "view", "operate"]
         grants += ["write-file:*", "credential:*", "command:*", "key:*", "group:*", "run:*", "lock:*", "limit:*"]
+        grants += ["work:hello", "work:nightly"]  # For the examples. `work:*` adds no subsystem to a fleet that has many.
         self.token = self.gaia("token", "add", "python", *(f"--grant={grant}" for grant in grants)).strip()
         self.dispatcher = processes.start([self.program, "dispatcher"], self.environment)
         self.url = f"http://127.0.0.1:{(port := free_port())}"
