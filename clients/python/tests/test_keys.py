@@ -6,6 +6,7 @@ import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, nullcontext
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -13,7 +14,7 @@ from typing import Any
 import pytest
 from rig import PATIENCE, Rig, ended
 
-from gaia_fleet import Failure, Fleet, Job, PlainJob, runner, testing
+from gaia_fleet import Failure, Fleet, Hooks, Job, NewJob, PlainJob, runner, testing
 from gaia_fleet.attempt import Attempt
 
 fleet = Fleet(subsystem=os.environ.get("TEST_SUBSYSTEM", "shop"))
@@ -150,3 +151,26 @@ def test_a_worker_needs_no_grant_for_these_keys_even_under_the_longest_key(rig: 
     *ids, answer = rig.send("campaign", key="k" * 200).result(PATIENCE)
     assert (answer, [ended(rig.fleet.handle(one))[0] for one in set(ids)]) == ("a", ["succeeded"] * 3)
     assert rig.sql("select count(*) from gaia.job where type = %s", f"{name}.mail.v1") == [(4,)]
+
+
+def test_jobs_that_differ_only_in_the_header_of_a_hook_keep_their_keys() -> None:
+    tenants: list[str] = []
+
+    class Tenants(Hooks):
+        def send(self, new_job: NewJob[Any]) -> AbstractContextManager[None]:
+            new_job.headers["tenant"] = tenants[-1]
+            return nullcontext()
+
+    hooked = Fleet(hooks=[Tenants()])
+    sweep = hooked.type("shop.sweep.v1")
+
+    @hooked.job("shop.all.v1")
+    def sweep_all(job: PlainJob) -> None:
+        for tenant in "ab" if job.token == 1 else "bc":
+            tenants.append(tenant)
+            sweep.send()
+        fail_once(job)
+
+    with testing.recording(hooked) as sent:
+        assert testing.run(sweep_all.new()).state == "succeeded"
+    assert [job["headers"]["tenant"] for job in sent] == ["a", "b", "c"]

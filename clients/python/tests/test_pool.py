@@ -517,3 +517,30 @@ def test_the_package_uses_no_private_part_of_python() -> None:
                 used.update(name.split("."))
     private = {name for name in used - own if re.fullmatch(r"_[A-Za-z]\w*", name)}
     assert private | (used & {"pythonapi", "PyDLL", "py_object"}) == set()
+
+
+@pytest.mark.long
+def test_a_stopped_job_ends_only_with_its_work_in_an_older_pool_of_threads(rig: Rig) -> None:
+    code = """
+        from concurrent.futures import ThreadPoolExecutor
+        pool = ThreadPoolExecutor(1)
+        pool.submit(int).result()
+        @fleet.job(fleet.subsystem + ".pooled.v1")
+        def pooled():
+            pool.submit(lambda: (note("work"), time.sleep(600))).result()"""
+    start_app(rig, code, "--grace", "100ms")
+    pid, job = rig.send("pid", key="before").result(PATIENCE), rig.send("pooled")
+    until(lambda: any(event.startswith("work") for event in rig.events()))
+    job.cancel()
+    assert (ended(job)[0], is_alive(pid)) == ("cancelled", False)
+
+
+@pytest.mark.long
+def test_preload_refuses_an_import_that_leaves_a_database_of_sqlite_open(rig: Rig) -> None:
+    code = """
+        import sqlite3
+        database = sqlite3.connect("shop.db")
+        database.execute("create table orders (id)")"""
+    worker = start_app(rig, code, "--preload")
+    until(lambda: worker.poll() is not None or " is worker " in rig.processes.log(worker))
+    assert (worker.poll(), "shop.db" in rig.processes.log(worker)) == (78, True)

@@ -27,7 +27,7 @@ from .fleet import Fleet
 from .hooks import Hooks, around
 from .interrupts import SIGNAL, Interrupter
 from .logs import restore_logging
-from .loop import Loop, Running, note_programs, running_job
+from .loop import Loop, Running, note_programs, note_submitted_work, running_job
 from .system import or_exit, start_thread
 
 TICK_SECONDS = 0.2  # How often progress and log lines go to the supervisor.
@@ -67,6 +67,7 @@ class Child:
         os.register_at_fork(after_in_child=_reset_forked_process)
         mark_worker_process()
         note_programs()
+        note_submitted_work()
         hooks, has_async_types = self.fleet.hooks, self.introduce(*pickle.load(self.orders))
         with around(hooks, lambda hook: hook.process()):
             if has_async_types or any(type(hook).process_async is not Hooks.process_async for hook in hooks):
@@ -252,8 +253,12 @@ class Child:
 
     def has_left_thread(self, job: Running) -> bool:
         """Whether a stopped handler may have started a thread, which ends only with the process."""
-        new = set(threading.enumerate()).difference(job.older_threads) if job.attempt.stopped.done() else ()
-        return any(not isinstance(one, OwnThread) and not one.name.startswith("gaia-fleet") for one in new)
+        if not job.attempt.stopped.done():
+            return False
+        new = set(threading.enumerate()).difference(job.older_threads)
+        return bool(job.unstoppable_work()) or any(
+            not isinstance(one, OwnThread) and not one.name.startswith("gaia-fleet") for one in new
+        )
 
     def announce(self, job: Running, outcome: Outcome) -> None:
         """The outcome counts if the process ends before the job does."""
@@ -266,7 +271,7 @@ class Child:
         is_stopped = job.attempt.stopped.done()
         if self.has_left_thread(job):
             self.must_retire = True
-        if threads := [one for one in job.threads.copy() if not one.done()]:
+        if threads := [one for one in job.threads.copy() if not one.done()] + (job.unstoppable_work() if is_stopped else []):
             self.must_retire = True  # They may never end, and would fill the executor.
             if is_stopped or outcome.verb != "complete":  # The next attempt must not run beside them.
                 self.announce(job, outcome)

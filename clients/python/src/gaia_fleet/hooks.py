@@ -14,7 +14,8 @@ from functools import partial
 from types import TracebackType
 from typing import Any
 
-from .attempt import JobFacts
+from . import keys
+from .attempt import JobFacts, running
 from .connection import log
 from .options import NewJob, checked, checked_headers
 
@@ -66,12 +67,15 @@ async def around_loop(hooks: Sequence[Hooks]) -> AsyncIterator[None]:
 @contextmanager
 def around_send(hooks: Sequence[Hooks], jobs: Sequence[NewJob[Any]]) -> Iterator[None]:
     """Enters the hooks for each job of one request. Read the documents inside it, because hooks can change them."""
-    for job in jobs:
-        checked(job)
+    before = [(checked(job)._can_change_key, dict(job.document.get("headers", {}))) for job in jobs]
     with _nested((hook, hook.send(job)) for job in jobs for hook in hooks) if hooks else _NOTHING:
-        for job in jobs:
+        for job, (can_change_key, headers) in zip(jobs, before, strict=True):
             if "headers" in job.document and not checked_headers(job.headers):
                 del job.document["headers"]
+            if can_change_key and job.document.get("headers", {}) != headers and running():
+                # Otherwise the job for one tenant could get the key that an earlier attempt has used for another.
+                job.document["key"] = keys.make(job.document)
+            job._known_keys.add(job.document["key"])  # If it is sent again, it must keep this key.
         yield
 
 

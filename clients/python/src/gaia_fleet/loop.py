@@ -53,6 +53,15 @@ class Running:
         """The last ones that its handler has started."""
         return deque(maxlen=PROGRAMS_MAX)
 
+    @cached_property
+    def submitted(self) -> set[futures.Future[Any]]:
+        """What its handler has given to a pool of threads, and has not ended."""
+        return set()
+
+    def unstoppable_work(self) -> list[futures.Future[Any]]:
+        """Call it for a stopped job. It cancels the submitted work that has not begun, and returns the rest."""
+        return [one for one in self.submitted.copy() if not one.cancel() and not one.done()]
+
 
 running_job: ContextVar[Running | None] = ContextVar("running_job", default=None)
 
@@ -68,6 +77,21 @@ def note_programs() -> None:
             job.programs.append(program.pid)
 
     subprocess.Popen.__init__ = create_and_note  # type: ignore[method-assign, assignment]
+
+
+def note_submitted_work() -> None:
+    """A pool of the application can have threads that are older than the job. So each `submit` tells its job."""
+    submit = futures.ThreadPoolExecutor.submit
+
+    @wraps(submit)
+    def submit_and_note(pool: Any, /, *arguments: Any, **keywords: Any) -> Any:
+        future = submit(pool, *arguments, **keywords)
+        if job := running_job.get():
+            job.submitted.add(future)
+            future.add_done_callback(job.submitted.discard)
+        return future
+
+    futures.ThreadPoolExecutor.submit = submit_and_note  # type: ignore[method-assign, assignment]
 
 
 class _Executor(futures.ThreadPoolExecutor):

@@ -55,6 +55,8 @@ class NewJob(Generic[R_co]):
     arguments: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
     """The arguments by name, as they were passed."""
     has_own_key: bool = field(default=True, repr=False, compare=False)
+    # It has the key once the job was sent, or its id was read. A set, because the class is frozen.
+    _known_keys: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
 
     @property
     def type(self) -> str:
@@ -68,7 +70,13 @@ class NewJob(Generic[R_co]):
     @property
     def id(self) -> str:
         """SUBSYSTEM/KEY."""
+        self._known_keys.add(self.document["key"])
         return f"{self.type.partition('.')[0]}/{self.document['key']}"
+
+    @property
+    def _can_change_key(self) -> bool:
+        """Whether we have made the key, and nothing refers to it yet."""
+        return not (self.has_own_key or self._known_keys or "cron" in self.document)
 
     @property
     def is_direct(self) -> bool:

@@ -192,9 +192,12 @@ def private_bytes(pid: int) -> int:
 
 
 def connections() -> set[tuple[int, str]]:
-    """The descriptor and the peer of each stream that this process has connected to an address."""
+    """The descriptor and the peer of each stream that this process has connected, and the file of each open SQLite database."""
     found = set()
     for descriptor in map(int, os.listdir("/dev/fd")):
+        with suppress(OSError):  # It is no file that we can read.
+            if os.path.isfile(path := f"/dev/fd/{descriptor}") and os.pread(descriptor, 16, 0) == b"SQLite format 3\0":
+                found.add((descriptor, os.path.realpath(path)))
         with suppress(OSError):  # It is no socket, or is not connected.
             one = socket.socket(fileno=descriptor)
             try:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
+from contextvars import Context
 from typing import Any
 
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
@@ -44,7 +45,7 @@ def _closing(kept: Sequence[Any]) -> Iterator[None]:
     finally:
         SyncToAsync.thread_sensitive_context.reset(previous)
         if thread := SyncToAsync.context_to_thread_executor.get(context):
-            thread.submit(_close, kept=())
+            Context().run(thread.submit, _close, kept=())  # Outside of the job, whose stop would cancel it.
             thread.shutdown(wait=False)
         _close(kept)
 
