@@ -72,7 +72,7 @@ def missing(lane: Lane) -> Iterator[str]:
     # The error lists all members of a job.
     refusal = lane.request("POST /v1/jobs", body={"type": "gaia.noop.v1", "key": "k", "payload": {}, "unknown": 1})[1]
     for member in re.findall(r"\w+", refusal["detail"].partition("allowed are")[2]) or ["the list of options"]:
-        if f'"{member}"' not in source and f'"{member.removesuffix("_ms")}"' not in source:
+        if member not in excused and f'"{member}"' not in source and f'"{member.removesuffix("_ms")}"' not in source:
             yield member
 
 

@@ -1,6 +1,7 @@
 """What senders and hooks learn about a job: results without a type, errors with their tracebacks, arguments and headers."""
 
 import copy
+import logging
 import math
 import os
 import pickle
@@ -114,7 +115,9 @@ def print_page(job: PlainJob, how: str, in_step: bool = False) -> None:
 
 @pytest.mark.parametrize("in_step", [False, True])
 @pytest.mark.parametrize("how", ERRORS)
-def test_any_exception_keeps_its_text_and_its_traceback(how: str, in_step: bool) -> None:
+def test_any_exception_keeps_its_text_and_its_traceback(how: str, in_step: bool, caplog: pytest.LogCaptureFixture) -> None:
+    # pytest-xdist cannot send a captured log with half a surrogate pair to its main process.
+    caplog.set_level(logging.CRITICAL, "gaia_fleet")
     error = testing.run(print_page.using(headers={"tenant": "a"}).new(how, in_step)).error
     assert error and "no paper" in error.message and "in jam" in (error.traceback or "")
 
