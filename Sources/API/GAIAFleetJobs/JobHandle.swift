@@ -236,7 +236,7 @@ public enum FleetClientError: Error, Sendable, Equatable, CustomStringConvertibl
         case .outputRemoved(let job):
             "\(job) has succeeded, but retention has removed its output; to run it again, use another key"
         case .timedOut(let job):
-            "no result for \(job) in time; the job continues; to see what it is waiting for: \(shell: "gaia job explain \(job)")"
+            "no result for \(job) in time, which cancels nothing; to see whether it exists and what it waits for: \(shell: "gaia job explain \(job)")"
         case .unreadable(let job, let reason):
             "the result of \(job) cannot be read: \(reason); look at the job: \(shell: "gaia job show \(job)")"
         }

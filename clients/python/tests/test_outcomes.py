@@ -7,12 +7,14 @@ import os
 import pickle
 import threading
 import uuid
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from http import HTTPStatus
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -70,6 +72,21 @@ def test_a_result_without_a_type_is_converted_as_pydantic_would(value: Any) -> N
     assert testing.run(Fleet().job("a.b.v1")(lambda: value).new()).output == expected
     assert testing.run(Fleet().job(partly).new()).output == {"it": expected}
     assert seen == [expected] * 2
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "expected"),
+    [(dict[str, int], Counter("aab"), {"a": 2, "b": 1}), (dict[int, list[int]], defaultdict(list, {1: [2]}), {1: [2]}),
+     (list[dict[str, int]], [OrderedDict(a=1)], [{"a": 1}]), (list[int], (1, 2), [1, 2]), (int, HTTPStatus.OK, 200),
+     (str, uuid.UUID(int=0), "00000000-0000-0000-0000-000000000000")],
+)  # fmt: skip
+def test_a_result_is_converted_to_its_declared_type(kind: Any, value: Any, expected: Any) -> None:
+    def handler() -> Any:
+        return value
+
+    handler.__annotations__["return"] = kind
+    output = testing.run(Fleet().job("a.b.v1")(handler).new()).output
+    assert (type(output), output) == (type(expected), expected)
 
 
 @pytest.mark.parametrize("value", [object(), [math.nan], b"\xff", threading.Lock(), {"a": iter([1])}])

@@ -1,8 +1,8 @@
 """Converts between Python values and JSON with Pydantic.
 
 Every value that leaves this process passes through `encode`. It reads its own JSON again, as the receiver will,
-and refuses the value unless the same one comes back. Only a result is converted where no type is declared, because its work
-is done. No error quotes a value, because it can be a secret.
+and refuses the value unless the same one comes back. Only a result is converted, because its work is done.
+No error quotes a value, because it can be a secret.
 """
 
 import copy
@@ -32,6 +32,7 @@ OWN_CLASS: Any = object()
 """In place of a type: only another program knows the type, so the value must come back as its own class."""
 
 _PLAIN = frozenset({NoneType, bool, int, str})
+_CONTAINERS = (list, dict, set, frozenset, tuple)
 _OBJECTS = (dict, dict[str, Any])
 _CONFIG = pydantic.ConfigDict(ser_json_bytes="base64", val_json_bytes="base64")  # A model has its own configuration.
 _MISSING = object()
@@ -44,27 +45,40 @@ def encode(kind: Any, value: Any, place: str) -> Any:
 
 
 def encode_result(kind: Any, value: Any, place: str) -> Any:
-    """As `encode`, for what a handler or a step has returned. Where `kind` allows anything, it converts as Pydantic does."""
-    if kind is Any and value is not None:
+    """As `encode`, for what a handler or a step has returned. A part that has another type is converted as Pydantic does."""
+    if kind is Any and not _is_json_scalar(value):
         return _convert(value, place)
     try:
         return _encode(kind, value, place, RESULT_DEPTH_MAX)
+    except ValueError as error:
+        refusal = error
+    try:
+        data = _convert(value, place)
+        _compare(value, _arrived(kind, data, place), place, converts=True)
     except ValueError:
-        if not _allows_anything(_adapter(kind)):
-            raise
-    data = _convert(value, place)
-    _compare(value, _arrived(kind, data, place), place, converts=True)
+        if _allows_anything(_adapter(kind)):
+            raise  # The first error may be about a part that can be converted.
+        raise refusal from None
     return data
 
 
 def _encode(kind: Any, value: Any, place: str, depth_max: int) -> Any:
-    if value is None and kind in (NoneType, Any):
-        return None
+    if (type(value) is kind or kind is Any) and _is_json_scalar(value):
+        return value
     if type(value) is dict and not value and kind in _OBJECTS:
         return {}
     data = _dump(_adapter(kind), value, place, depth_max)
     _compare(value, _arrived(kind, data, place), place)
     return data
+
+
+def _is_json_scalar(value: Any) -> bool:
+    """Whether JSON surely keeps it as it is. Many jobs return such a value, and this spares them the way through Pydantic."""
+    if type(value) is float:
+        return math.isfinite(value)
+    if type(value) is int:
+        return value.bit_length() < 64
+    return value is None or type(value) is bool or (type(value) is str and value.isascii())
 
 
 def _arrived(kind: Any, data: Any, place: str) -> Any:
@@ -194,7 +208,8 @@ def _compare_parts(sent: Any, arrived: Any, place: str, converts: bool) -> None:
     """`==` is not enough: it takes True for 1, and a class can redefine it."""
     if type(sent) is int and type(arrived) is float and sent == arrived:
         return  # For Python's type checkers, an int is a valid float.
-    if type(sent) is not type(arrived):
+    is_widened = converts and type(arrived) in _CONTAINERS and isinstance(sent, type(arrived))  # Such as a Counter for a dict.
+    if type(sent) is not type(arrived) and not is_widened:
         raise ValueError(f"{place} is {_name(sent)}, but would arrive as {_name(arrived)}; {_advice(sent, arrived)}")
     if (members := members_of(sent)) is None:
         if isinstance(sent, datetime | time) and sent.tzinfo and sent.tzinfo.utcoffset(None) is None:
@@ -293,7 +308,7 @@ def _is_default(field: pydantic.fields.FieldInfo, value: Any) -> bool:
     if isinstance(value, pydantic.BaseModel):
         is_untouched = not value.model_fields_set and not _needed_although_unset(value, needs_tags=False)
         return field.default_factory is type(value) and is_untouched
-    is_container = type(value) in (list, dict, set, frozenset, tuple)
+    is_container = type(value) in _CONTAINERS
     return is_container and not field.default_factory_takes_validated_data and _is_same(cast(Any, field.default_factory)(), value)
 
 
