@@ -49,7 +49,7 @@ enqueue --type shop.a.v1 --key later --delay 1h
 job wake shop/later | 65 | does not wait in a step
 job wake --key later | 66
 job reschedule shop/later --delay 2h
-job reschedule shop/later --due-at tomorrow | 65 | must have a date and a zone
+job reschedule shop/later --due-at tomorrow | 64 | must have a date and a zone
 job run-now shop/later
 bulk add drop --key bulk
 bulk start {action} --wait
