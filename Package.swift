@@ -172,6 +172,7 @@ let featureTargets: [Target] = [
         feature + ["PullWorkersFeature", "CurlClient", "Digests", "GAIAFleetMonitoring", "SystemThreads"],
         hasTexts: true),
     features.tests("SessionsTests", ["SessionsFeature", "FleetStore", "WebTestKit"], exclude: ["Resources"]),
+    features.tests("CostTests", ["SessionsFeature", "FleetStore", "WebTestKit"]),
 
     features.library(
         "GatewayFeature",

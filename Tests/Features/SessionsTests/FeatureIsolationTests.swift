@@ -60,7 +60,7 @@ struct FeatureIsolationTests {
     func brokenTables() async throws {
         let tables = [
             "pull_subsystem", "pull_worker", "pull_receipt", "pull_hold", "lesson", "session", "preference", "task",
-            "task_question", "task_claim", "task_cursor", "ready_task", "used_path",
+            "capability", "task_question", "task_claim", "task_cursor", "ready_task", "used_path",
         ]
         func defining(_ body: String) -> String {
             "create or replace function gaia.broken() returns trigger language plpgsql as $$ begin \(body); end $$"

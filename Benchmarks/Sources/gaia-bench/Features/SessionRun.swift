@@ -85,10 +85,16 @@ final class SessionRun: Sendable {
     }
 
     private func throughput() async throws {
+        let before = try await rowsRead()
         let begin = ContinuousClock.now
         try await enqueue("throughput", 0..<options.tasks)
         try await awaitResults("throughput")
         report.add("throughput", Double(options.tasks) * 60 / begin.secondsAgo, "tasks/min")
+        let read = try await rowsRead().map { (table: $0, rows: ($1 - before[$0, default: 0]) / Double(options.tasks)) }
+        report.add("rows read for a task", read.reduce(0) { $0 + $1.rows }, "rows")
+        for (table, rows) in read.sorted(by: { $0.rows > $1.rows }).prefix(3) {
+            report.add("of these, in \(table)", rows, "rows")
+        }
     }
 
     private func outage() async throws {
@@ -237,6 +243,14 @@ final class SessionRun: Sendable {
 
     private func rows(_ sql: String) async throws -> [[String]] {
         try await lab.stack.database.psql(sql).split(separator: "\n").map { $0.split(separator: "|").map(String.init) }
+    }
+
+    /// The rows that were fetched from each table so far. A connection reports its counts up to a few seconds late.
+    private func rowsRead() async throws -> [String: Double] {
+        let tables = try await rows(
+            "select relname, seq_tup_read + coalesce(idx_tup_fetch, 0) from pg_stat_user_tables where schemaname = 'gaia'"
+        )
+        return tables.reduce(into: [:]) { $0[$1[0]] = Double($1[1]) }
     }
 
     private func number(_ sql: String) async throws -> Int {

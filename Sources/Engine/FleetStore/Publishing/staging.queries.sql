@@ -117,13 +117,12 @@ with published as materialized (
 ), queued as materialized (
     select gaia.queue_jobs(array_agg(subsystem), array_agg(key), has_message => true) from startable
 ), obsolete as materialized (
-    select published.* from published, lateral (
-        select from gaia.scheduled_job
+    select row_id from published, lateral (
+        select ctid as row_id from gaia.scheduled_job
         where subsystem = published.subsystem and key = published.key and due_at + interval '0' = published.due_at
         for update skip locked) locked
 ), done as (
-    delete from gaia.scheduled_job using obsolete where scheduled_job.subsystem = obsolete.subsystem and scheduled_job.key = obsolete.key
-    returning 1
+    delete from gaia.scheduled_job where ctid = any (array(select row_id from obsolete)) returning 1
 )
 select (select count(*) from done) as done from queued;
 

@@ -86,7 +86,8 @@ from served, lateral (
     select open.type, not exists (
             select from gaia.lane
             where subsystem = served.name and type = open.type and not must_run_alone and head is not null and opens_at is null
-              and generation = (select generation from gaia.clock_of(served.name))),
+              and generation = (select generation from gaia.clock_of(served.name))
+            offset 0),
         gaia.ms_until(limits.opens_at)
     from gaia.open_types(served.name) as open (type), lateral (
         select max(opens_at) as opens_at from (values (null), (open.type)) as scope (type), gaia.limit_room(served.name, scope.type, null)

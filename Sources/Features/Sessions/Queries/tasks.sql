@@ -102,7 +102,7 @@ select (jsonb_object_agg(wanted, (
 from unnest('{running, asking, ready, scheduled, later, waiting, missing, stuck, blocked, discarded, indeterminate}'::text[]) wanted;
 
 -- name: sessionsTidy :count
--- Deletes old cursors, and the preferences of sessions that are gone. A session that comes back stores its preferences again.
+-- Deletes old cursors, and the preferences and capabilities of sessions that are gone. A session that comes back stores them again.
 -- It also withdraws the open questions of tasks that have succeeded, so that gaia.open_question need not skip them until retention.
 with cursors as (
     delete from gaia.task_cursor
@@ -112,6 +112,11 @@ with cursors as (
     where number = any (array(
         select number from gaia.task_question asked
         where state = 'open' and (select state from gaia.job_by_key('session', asked.key)) = 'succeeded' for update skip locked))
+), capabilities as (
+    delete from gaia.capability
+    where id = any (array(
+        select id from gaia.capability
+        where (select state from gaia.worker where id = capability.worker) = 'gone' for update skip locked))
 )
 delete from gaia.preference
 where id = any (array(

@@ -22,6 +22,38 @@ where case when starts is null then true
     when starts < ends then local >= starts and local < ends
     else local >= starts or local < ends end;
 
+-- The sessions that have the rarest of these capabilities, because no other session can have them all. They may have gone, or lack one of
+-- the others. For example, if 500 sessions have 'docker' and two have 'gpu', it returns those two for both names. It counts at most 20
+-- sessions for each name, and returns none for an empty list.
+create or replace function gaia.sessions_with(needed text[]) returns table (worker bigint)
+language sql stable as $$
+    select worker from gaia.capability
+    where name = (
+        select wanted from unnest(needed) wanted
+        order by (select count(*) from (select from gaia.capability where name = wanted limit 20) counted) limit 1)
+    offset 0
+$$;
+
+-- The sessions that prefer the lesson of a task now, first those whose own lesson it is. If fewer than 20 sessions can have the task's
+-- capabilities, it looks only at those. Nothing is sorted, so a caller that needs a few sessions reads only a few.
+create or replace function gaia.preferring_sessions(task gaia.ready_task) returns table (worker bigint)
+language sql stable as $$
+    select preferring.worker
+    from (
+        select able, task.capabilities <> '{}' and cardinality(able) < 20 as are_few
+        from (select array(select worker from gaia.sessions_with(task.capabilities) limit 20) as able offset 0) found
+    ) sessions, lateral (
+        select worker from unnest('{true, false}'::boolean[]) own_first, lateral (
+            select worker from gaia.current_preference where not are_few and lesson = task.lesson and is_own = own_first
+            union all
+            select worker from unnest(able) one, lateral (select * from gaia.current_preference where worker = one offset 0) its
+            where are_few and lesson = task.lesson and is_own = own_first
+            offset 0
+        ) of_this_kind
+        offset 0
+    ) preferring
+$$;
+
 -- The oldest task of each bucket. It takes one index lookup per bucket, however many tasks there are (a loose index scan). The plan
 -- is made while the table is small, so it must not choose to read all tasks and sort them.
 create or replace function gaia.task_heads() returns setof gaia.ready_task
@@ -85,10 +117,11 @@ begin
                     select bucket from (select * from unnest(heads) where paths <> '{}' order by priority desc, since, turn) head
                     where capabilities = '{}'
                        or exists (
-                           select from gaia.live_session
-                           where status = 'ready' and capabilities @> head.capabilities
+                           select from gaia.sessions_with(head.capabilities) able
+                           where (select status = 'ready' and capabilities @> head.capabilities
+                                 from gaia.live_session where id = able.worker)
                              -- A person can take hours to answer.
-                             and id not in (select worker from gaia.open_question where worker is not null))
+                             and able.worker not in (select worker from gaia.open_question where worker is not null))
                     limit case when closed = '{}' then tasks_max end
                 ) takeable, lateral (
                     select task, priority, since, turn from gaia.ready_task task
@@ -228,9 +261,9 @@ create or replace function gaia.is_preferred(task gaia.ready_task, affinity_wait
 language plpgsql stable as $$
 begin
     return exists (
-        select from gaia.current_preference preference
-        where lesson = task.lesson and (worker is distinct from task.last_worker or not gaia.is_recent(task.ready_at, affinity_wait))
-          and (select status = 'ready' and capabilities @> task.capabilities from gaia.live_session where id = preference.worker));
+        select from gaia.preferring_sessions(task) preferring
+        where (worker is distinct from task.last_worker or not gaia.is_recent(task.ready_at, affinity_wait))
+          and (select status = 'ready' and capabilities @> task.capabilities from gaia.live_session where id = preferring.worker));
 end $$;
 
 -- The chooser of the subsystem: returns the key of the next task for a session. gaia.pick takes that task before it asks again, because
@@ -321,21 +354,23 @@ begin
         ) next
         where (later).key = task.key or (later).paths = '{}'
            or gaia.path_user(later) is null and not exists (select from gaia.path_reservers(later, reserving));
-        -- The list is sorted before it is filtered, so PostgreSQL looks up sessions only until it has enough. `+ 0` rules out the index
-        -- preference_worker.
+        -- Both statements look up sessions only until they have enough.
         chosen := chosen || array(
-            select worker
-            from (
-                select worker from gaia.current_preference
-                where lesson = task.lesson and worker + 0 = any (waiting) and worker <> all (chosen) order by is_own desc
-            ) preferring
-            where (select gaia.can_run(session, task, affinity_wait) from gaia.free_session session where id = preferring.worker)
+            select worker from gaia.preferring_sessions(task) preferring
+            where worker = any (waiting) and worker <> all (chosen)
+              and (select gaia.can_run(session, task, affinity_wait) from gaia.free_session session where id = preferring.worker)
             limit greatest(0, goal - cardinality(chosen)));
         continue when cardinality(chosen) >= goal or gaia.is_recent(task.since, affinity_wait) and gaia.is_preferred(task, affinity_wait);
         chosen := chosen || array(
-            select worker from unnest(waiting) worker
+            select worker
+            from (
+                select worker from unnest(waiting) worker where task.capabilities = '{}'
+                union all
+                select worker from gaia.sessions_with(task.capabilities) where worker = any (waiting)
+                offset 0
+            ) candidate
             where worker <> all (chosen)
-              and (select gaia.can_run(session, task, affinity_wait) from gaia.free_session session where id = worker)
+              and (select gaia.can_run(session, task, affinity_wait) from gaia.free_session session where id = candidate.worker)
             limit goal - cardinality(chosen));
     end loop;
     return chosen;

@@ -13,8 +13,10 @@ begin
         return null;
     end if;
     delete from gaia.preference where worker = new.worker;
+    delete from gaia.capability where worker = new.worker;
     insert into gaia.session values (new.worker, gaia.texts_of(new.profile -> 'capabilities'))
     on conflict (worker) do update set capabilities = excluded.capabilities;
+    insert into gaia.capability (worker, name) select new.worker, unnest(gaia.texts_of(new.profile -> 'capabilities'));
     insert into gaia.preference (worker, lesson, starts, ends, zone)
     select new.worker, hours ->> 'lesson', (hours ->> 'from')::time, (hours ->> 'to')::time, coalesce(new.profile ->> 'zone', 'UTC')
     from jsonb_array_elements(new.profile -> 'hours') hours

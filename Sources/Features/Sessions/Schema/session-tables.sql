@@ -29,8 +29,17 @@ create table gaia.preference (
     zone text,
     id bigserial primary key
 );
-create index preference_lesson on gaia.preference (lesson);
+create index preference_lesson on gaia.preference (lesson, (starts is null));
 create index preference_worker on gaia.preference (worker);
+
+-- Finds the sessions that have a capability, without reading the others. Its rows stay as long as those of gaia.preference.
+create table gaia.capability (
+    worker bigint not null references gaia.session on delete cascade,
+    name text not null,
+    id bigserial primary key
+);
+create index capability_name on gaia.capability (name);
+create index capability_worker on gaia.capability (worker);
 
 -- What the payload of a task says about who gets it. The row is deleted with its job.
 create table gaia.task (
