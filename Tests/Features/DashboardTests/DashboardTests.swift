@@ -74,7 +74,8 @@ struct DashboardTests {
                 let length = "(await (await fetch($('[aria-label=Timeline] [href*=json]').href)).json()).output.length"
                 #expect(try await visitor.value(length) == "200000")
                 try await visitor.fill("decision", "succeeded")
-                try await visitor.dismiss(after: "Resolve", "If the handler expects one, the job is discarded")
+                try await visitor.dismiss(
+                    after: "Resolve", "If the handler or an undo expects one, the job stops again")
                 try await visitor.fill("output", "[7]")
                 try await visitor.act("Resolve", "A step was resolved: succeeded")
                 try await visitor.sees("[7]", in: "[aria-label=Timeline]")

@@ -93,8 +93,12 @@ def filter_failure(context, failure, case, response):
     # The name of a step counts bytes, and the child of a call has the rules of any job.
     if response.status_code == 422 and "step.invalid" in response.text:
         return False
-    # Only one decision has an output, and the name of a step counts bytes and has no slash.
-    if response.status_code == 422 and any(map(response.text.count, ("'repeat'", "an output needs", "cannot name a step", "a reason cannot contain"))):
+    # Only one decision has an output, and one needs a step.
+    decision_rules = "'repeat'", "an output needs", "only a step can be skipped", "a reason cannot contain"
+    if response.status_code == 422 and any(map(response.text.count, decision_rules)):
+        return False
+    # The name of a step counts bytes, without the prefix of an undo, and has no slash.
+    if response.status_code in (400, 422) and "cannot name a step" in response.text:
         return False
     # The conditions of a filter have their own rules, and options depend on the verb.
     bulk_rules = "'from'", "'until'", "'exact'", "1000 bytes", "'all' is only for", "the reason can have"
