@@ -192,6 +192,7 @@ def test_each_header_and_property_reaches_the_ledger(rig: Rig, service: Service)
     headers = {f"x-gaia-{name.replace('_', '-')}": value for name, value in options.items()}
     headers |= {"x-gaia-deadline-ms": 600_000, "traceparent": TRACEPARENT, "timestamp_in_ms": 1}
     headers |= {"x-delay": 1, "x-gaia-delay-ms": 1, "x-gaia-expires-at": "2999-01-01T00:00:00Z"}
+    headers |= {"x-gaia-headers": {"tenant": "acme"}}
     assert headers.keys() == SCHEMAS["JobHeaders"]["properties"].keys()
     type = f"{rig.subsystem}.echo.v1"
     # A debounced job cannot be in a run.
@@ -204,7 +205,7 @@ def test_each_header_and_property_reaches_the_ledger(rig: Rig, service: Service)
         assert service.result(f"my-{key}")["state"] == "succeeded"
         stored = record(rig.fleet.handle(f"{rig.subsystem}/{key}"))
         expected = {name: value for name, value in options.items() if left_out not in name}
-        assert stored.items() >= (expected | {"producer": "shop"}).items()
+        assert stored.items() >= (expected | {"producer": "shop", "headers": {"tenant": "acme"}}).items()
         assert "deadline_at" in stored
 
 

@@ -5,7 +5,7 @@ let package = Package(
     name: "shop",
     platforms: [.macOS(.v15)],
     dependencies: [
-        .package(path: "Orders"),
+        .package(path: "Orders", traits: ["Monitoring"]),
         .package(url: "https://git.example.org/gaia-fleet", from: "0.1.0", traits: ["Monitoring"]),
     ],
     targets: [

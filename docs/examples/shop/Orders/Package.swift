@@ -5,8 +5,11 @@ let package = Package(
     name: "Orders",
     platforms: [.macOS(.v15)],
     products: [.library(name: "Orders", targets: ["Orders"])],
+    traits: ["Monitoring"],
     dependencies: [
-        .package(url: "https://git.example.org/gaia-fleet", from: "0.1.0", traits: [])
+        .package(
+            url: "https://git.example.org/gaia-fleet", from: "0.1.0",
+            traits: [.trait(name: "Monitoring", condition: .when(traits: ["Monitoring"]))])
     ],
     targets: [
         .target(name: "Orders", dependencies: [.product(name: "GAIAFleetJobs", package: "gaia-fleet")]),
