@@ -81,7 +81,7 @@ def note_programs() -> None:
 
 def note_submitted_work() -> None:
     """A pool of the application can have threads that are older than the job. So each `submit` tells its job."""
-    submit = futures.ThreadPoolExecutor.submit
+    submit: Callable[..., futures.Future[Any]] = futures.ThreadPoolExecutor.submit
 
     @wraps(submit)
     def submit_and_note(pool: Any, /, *arguments: Any, **keywords: Any) -> Any:
@@ -91,7 +91,7 @@ def note_submitted_work() -> None:
             future.add_done_callback(job.submitted.discard)
         return future
 
-    futures.ThreadPoolExecutor.submit = submit_and_note  # type: ignore[method-assign, assignment]
+    futures.ThreadPoolExecutor.submit = submit_and_note  # type: ignore[method-assign]
 
 
 class _Executor(futures.ThreadPoolExecutor):
