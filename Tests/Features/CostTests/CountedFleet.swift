@@ -27,7 +27,7 @@ enum JobPath: CaseIterable {
     }
 }
 
-/// Something of which a fleet can have any number. Finished jobs come first, because PostgreSQL rightly reads a tiny table whole.
+/// Something that can grow in a fleet. Finished jobs come first, because PostgreSQL rightly reads a tiny table whole.
 enum Crowd: CaseIterable {
     case finishedJobs, workers, waitingPullWorkers, waitingSessions, subjects, groups, sleepingJobs, types
 }
@@ -39,7 +39,7 @@ struct CountedFleet {
     private let pull: PullLedger
     private let worker: WorkerEpoch
     private let puller, session: PullCaller
-    /// The pull workers and the sessions whose claims wait, in the order in which `gaia web` would offer them a job.
+    /// The pull workers and the sessions that wait for a job. The first has waited longest.
     private var waitingPullers, waitingSessions: [Int64]
     private var lastNumber = 0
 
