@@ -1,4 +1,4 @@
-# Builds and tests the packages, the images and the Python wheel. It keeps them as artifacts of the run, and publishes nothing.
+# Runs the steps of `./gaia release` on both architectures. It keeps their files as artifacts of the run, and publishes nothing.
 name: Release
 
 on:
@@ -31,15 +31,11 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
-      - run: ./gaia package --test
-      - name: Check that the tag names the version
-        if: github.ref_type == 'tag'
-        run: test "$GITHUB_REF_NAME" = "v$(.build/release/gaia --version)"
-      - run: ./gaia test --long
+      - run: ./gaia release packages tests
       - uses: actions/upload-artifact@v4
         with:
           name: packages-${{ matrix.arch }}
-          path: .build/packages
+          path: .build/candidate/files
           include-hidden-files: true
           if-no-files-found: error
 
@@ -52,18 +48,12 @@ jobs:
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
-        with:
-          python-version: '3.11'
-      - run: pip install pika==1.4.4 pydantic urllib3
-      - run: docker build -f docker/Dockerfile -t gaia-fleet .
-      - run: docker build -f docker/Dockerfile --target browser -t gaia-fleet-browser .
-      - run: docker/test
-      - run: docker save gaia-fleet gaia-fleet-browser | gzip >images.tar.gz
+      - run: ./gaia release images
       - uses: actions/upload-artifact@v4
         with:
           name: images-${{ matrix.arch }}
-          path: images.tar.gz
+          path: .build/candidate/files
+          include-hidden-files: true
           if-no-files-found: error
 
   # One wheel serves both architectures, but its dependencies must install on each. `./gaia test` tests its code against a fleet.
@@ -76,19 +66,11 @@ jobs:
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
-        with:
-          python-version: '3.11'
-      - run: pip install build
-      - run: python -m build --outdir dist clients/python
-      - name: Install the wheel in a new environment
-        run: |
-          python -m venv "$RUNNER_TEMP/wheel"
-          "$RUNNER_TEMP/wheel/bin/pip" install dist/*.whl
-          "$RUNNER_TEMP/wheel/bin/gaia-fleet" --help
+      - run: ./gaia release wheel
       - uses: actions/upload-artifact@v4
         if: matrix.arch == 'amd64'
         with:
           name: python
-          path: dist
+          path: .build/candidate/files
+          include-hidden-files: true
           if-no-files-found: error

@@ -210,7 +210,10 @@ final class Connection {
                 entry.hidden += 1
                 sent = sent && execute(WorkUnit.Call(sql: sql), &steps)
             }
-            for call in calls { sent = sent && execute(call, &steps) }
+            for call in calls {
+                let renewed = isPooled && call.startsTransaction ? localSettings : nil
+                sent = sent && execute(renewed.map { WorkUnit.Call(sql: $0) } ?? call, &steps)
+            }
             sent = sent && PQpipelineSync(handle.raw) == 1
             expected.push(steps)
         }
@@ -538,9 +541,13 @@ final class Connection {
         case .inTransaction, .housekeeping:
             return entry.error ?? reason
         case .alone:
-            // A script can commit in the middle of its answer, so only a plain error is certain.
+            // A script, or a query with two transactions, can commit in the middle of its answer, so only a plain error is certain.
             var isCertain = !statementsAnswered
-            if case .script = entry.unit.content { isCertain = false }
+            switch entry.unit.content {
+            case .script: isCertain = false
+            case .calls(let calls): if calls.contains(where: \.startsTransaction) { isCertain = false }
+            case .lease: break
+            }
             if let error = entry.error, error.kind != .connectionLost, isCertain || error.severity == "ERROR" {
                 return error
             }

@@ -3,7 +3,8 @@
 ///     let paused = try await pool.execute(SQL.pauseList())
 ///     let (workers, leader) = try await pool.execute(SQL.statusWorkers(limit: 100).and(SQL.statusLeader(lockClass: 1)))
 ///
-/// The statements of one query need one round trip, and are one transaction. Each sees the changes of those before it.
+/// The statements of one query need one round trip, and are one transaction unless you use ``commit(then:)``.
+/// Each sees the changes of those before it.
 package struct PostgresQuery<Answer>: Sendable {
     typealias Reader = @Sendable (ArraySlice<PostgresRows>) throws(PostgresError) -> Answer
 
@@ -47,6 +48,16 @@ package struct PostgresQuery<Answer>: Sendable {
     /// Runs `last` after this query, and ignores its answer.
     package func before<Last>(_ last: PostgresQuery<Last>) -> Self { and(last).map { $0.0 } }
 
+    /// Commits this query, and then runs `next` as a second transaction, all in one round trip. Use it to free locks before a large answer
+    /// is sent. Only a pool can run it, and not inside `atomically`.
+    ///
+    /// After an error you do not know whether this query was committed. So both must be safe to repeat.
+    package func commit<Next>(then next: PostgresQuery<Next>) -> PostgresQuery<(Answer, Next)> {
+        // Without a BEGIN, the COMMIT of an implicit transaction causes a warning.
+        let boundary: [PostgresStatement] = [.begin, .commit, .nextTransaction]
+        return before(PostgresQuery<Void>(units: boundary.map { ($0, []) }) { _ in }).and(next)
+    }
+
     /// Runs the queries in their order, and returns the answer of each.
     package static func all<Each>(_ queries: [PostgresQuery<Each>]) -> Self where Answer == [Each] {
         Self(units: queries.flatMap(\.units)) { results throws(PostgresError) in
@@ -57,6 +68,13 @@ package struct PostgresQuery<Answer>: Sendable {
             }
         }
     }
+}
+
+extension PostgresStatement {
+    fileprivate static let begin = PostgresStatement(name: "begin", sql: "BEGIN")
+    fileprivate static let commit = PostgresStatement(name: "commit", sql: "COMMIT")
+    /// Behind a pooler, the connection sends the settings of the new transaction in its place.
+    static let nextTransaction = PostgresStatement(name: "next-transaction", sql: "select")
 }
 
 /// The kinds of statements. Only generated code calls these.

@@ -51,6 +51,10 @@ package final class PostgresSession: Sendable {
 
     func run(_ calls: [WorkUnit.Call]) async throws(PostgresError) -> [PostgresRows] {
         guard let isolation = transaction else { return try await engine.run(.calls(calls), in: lane, on: lease).get() }
+        guard !calls.contains(where: \.startsTransaction) else {
+            throw PostgresError(
+                kind: .server(sqlState: "25001"), message: "a query cannot commit in the middle of a transaction")
+        }
         let begin = takeBegin() ? Self.begin(isolation) : nil
         return try await engine.run(.calls(calls), in: lane, on: lease, context: .inTransaction, begin: begin).get()
     }

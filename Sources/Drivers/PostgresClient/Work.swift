@@ -10,6 +10,9 @@ final class WorkUnit: Sendable {
         /// Nil for a statement that is not worth preparing.
         var statement: String?
         var parameters = EncodedParameters.none
+
+        /// Whether the calls before it are committed: see ``PostgresQuery/commit(then:)``.
+        var startsTransaction: Bool { statement == PostgresStatement.nextTransaction.name }
     }
 
     enum Content: Sendable {

@@ -53,7 +53,7 @@ final class PullAPI: WebPart {
     func run() async {
         async let claiming: Void = claims.run()
         // It is cancelled when this function returns.
-        async let _: Void = outcomes.history.run()
+        async let _: Void = outcomes.run()
         await intake.run()
         intakeEnd.continuation.finish()
         await claiming
@@ -65,7 +65,7 @@ final class PullAPI: WebPart {
     }
 
     func finish() async {
-        await outcomes.history.finish()
+        await outcomes.finish()
         intake.stop()
         for await _ in intakeEnd.stream {}
     }
@@ -226,7 +226,7 @@ final class PullAPI: WebPart {
         var answer = if let first { first } else { try await claims.claim(request) }
         if let time = call.wait, answer.jobs.isEmpty, answer.status != "draining" {
             request.poll = answer.poll
-            if let later = try await claims.wait(request, atMost: time, seen: seen, call) {
+            if let later = try await claims.wait(request, as: answer.worker, atMost: time, seen: seen, call) {
                 answer = later
             } else if !call.disconnect.hasHappened {
                 // The worker's status may have changed meanwhile, or its epoch has ended.
@@ -238,7 +238,7 @@ final class PullAPI: WebPart {
             try await store.withdraw(answer.claims, of: request)
             throw Problem.badRequest("the client closed its side of the connection, so it gets no jobs")
         }
-        return #"{"status":"\#(answer.status)","jobs":\#(Self.list(answer.jobs))}"#
+        return #"{"status":"\#(answer.status)","jobs":\#(Self.list(answer.jobs.map(\.document)))}"#
     }
 
     // MARK: Progress and outcomes

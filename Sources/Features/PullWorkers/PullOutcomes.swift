@@ -3,17 +3,17 @@ import FleetModel
 import FleetStore
 import FleetWeb
 import FleetWorker
+import Foundation
 import HTTPTypes
 import Logging
+import PostgresClient
 import Synchronization
 
 /// Ends the attempts of pull workers in the steps of ``EndingAttempt``: write the outcome, publish the result, settle the delivery.
-/// If this process dies in between, the leader's sweep does the rest.
+/// If this process dies in between, the leader's sweep does the rest. Most successes take a shorter way: see `Schema/pull-successes.sql`.
 ///
 /// Requests that arrive together go through these steps together, and then claim their next jobs together.
 final class PullOutcomes: Sendable {
-    private typealias Request = (report: PullReport, next: PullRequest?)
-
     private struct Answer {
         let receipts: [PullReceipt]
         var unsettled: [PulledDelivery]
@@ -23,20 +23,24 @@ final class PullOutcomes: Sendable {
     private let store: FleetStore
     private let publisher: AMQPPublisher
     private let intake: PullIntake
-    let history: HistoryRecorder
+    private let history: HistoryRecorder
     private let logger: Logger
     private let slow: Duration
     private let retryAgeMax: Duration
     private let plugins: PullPlugins
-    private let merger = RequestMerger<Request, Answer>()
+    private let merger = RequestMerger<PullExchange, Answer>()
     /// Until then the leader publishes the results, because the broker was slow.
     private let bypassedUntil = Mutex(ContinuousClock.now)
+    /// The publications whose results are published, until the ledger is told.
+    private let published = Mutex<[UUID]>([])
     /// The types that have their own metrics, by subsystem.
     private let counted = Mutex<[String: Set<JobType>]>([:])
 
     /// How long a request waits for the broker's confirms, and for how long later ones then do not try.
     private static let confirmWait: Duration = .seconds(1)
     private static let bypassTime: Duration = .seconds(5)
+    /// How often the ledger is told about publications. If this process dies, the leader publishes their results again.
+    private static let notingInterval: Duration = .milliseconds(250)
     /// Producers can use any number of types. Further types of a subsystem are counted as `SUBSYSTEM.any.v1`.
     private static let countedTypesMax = 100
     /// A request with more jobs gains little from sharing, and would make others wait.
@@ -49,15 +53,37 @@ final class PullOutcomes: Sendable {
         history = HistoryRecorder(store: store, logger: logger)
     }
 
+    /// Runs until the task is cancelled.
+    func run() async {
+        async let _: Void = history.run()
+        // Cancellation ends the sleep and then the loop.
+        while (try? await Task.sleep(for: Self.notingInterval)) != nil { await notePublished() }
+    }
+
+    /// Call it when the last request has ended.
+    func finish() async {
+        // `try?`: it only fails after the time limit, and `notePublished` has logged that.
+        try? await runDespiteCancellation(within: .seconds(2)) { await self.notePublished() }
+        await history.finish()
+    }
+
+    private func notePublished() async {
+        let publications = published.withLock { exchange(&$0, with: []) }
+        do { try await retryingOnce { try await store.notePublished(publications) } } catch {
+            logger.warning("the leader may publish the results of \(publications.count) requests again: \(error)")
+        }
+    }
+
     /// - Parameter next: a claim that can share a statement with others.
     /// - Returns: a receipt for each outcome, in the same order. And the answer to `next`; nil if the caller must still send it.
     func end(_ report: PullReport, next: PullRequest?) async throws -> (receipts: [PullReceipt], next: PullAnswer?) {
+        let request = PullExchange(report, next: next)
         let answer: Answer
         do {
             answer =
                 report.outcomes.count > Self.sharedJobsMax
-                ? try await retryingOnce { try await endAlone((report, next)) }
-                : try await merger.send((report, next), together: endTogether, alone: endAlone)
+                ? try await endLarge(request)
+                : try await merger.send(request, together: endTogether) { try await endAlone($0.report) }
         } catch  where DatabaseFault.isLock(error) || DatabaseFault.refusal(error) != nil {
             let cause = DatabaseFault.isLock(error) ? "another transaction has locked" : "the database refuses"
             var problem = Problem(
@@ -76,8 +102,39 @@ final class PullOutcomes: Sendable {
         return (answer.receipts, answer.next)
     }
 
-    private func endAlone(_ request: Request) async throws -> Answer {
-        let report = request.report
+    private func endLarge(_ request: PullExchange) async throws -> Answer {
+        do {
+            if let answer = try await succeed([request])[0] { return answer }
+        } catch let error as PostgresError where !error.isOutage {
+            logger.debug("\(request.report.outcomes.count) successes take the usual way: \(error)")
+        }
+        return try await retryingOnce { try await endAlone(request.report) }
+    }
+
+    /// Takes the short way.
+    ///
+    /// - Returns: nil for a request that must take the usual way.
+    private func succeed(_ requests: [PullExchange]) async throws -> [Answer?] {
+        let successes = try await store.succeed(requests, plugins: plugins)
+        let written = zip(successes.answers, requests).compactMap { answer, request in
+            answer.map { (receipts: $0.receipts, report: request.report) }
+        }
+        if written.isEmpty { return requests.map { _ in nil } }
+        let receipts = written.flatMap(\.receipts)
+        let left = zip(receipts, await publish(receipts)).compactMap { receipt, isPublished -> JobIdentity? in
+            if case .written(let attempt, _, _, _) = receipt, !isPublished { attempt.identity } else { nil }
+        }
+        count(written)
+        do {
+            if !left.isEmpty { try await store.publishResults(of: left) }
+            published.withLock { $0.append(successes.publication) }
+        } catch {
+            logger.warning("the leader will publish the results of \(receipts.count) jobs in some seconds: \(error)")
+        }
+        return successes.answers.map { $0.map { Answer(receipts: $0.receipts, unsettled: [], next: $0.next) } }
+    }
+
+    private func endAlone(_ report: PullReport) async throws -> Answer {
         do {
             let receipts = try await store.complete(report, retryAgeMax: retryAgeMax)
             return Answer(receipts: receipts, unsettled: await publish([(receipts, report)])[0])
@@ -88,7 +145,7 @@ final class PullOutcomes: Sendable {
                     let flaw = UnstorableOutput(refusal: DatabaseFault.refusal(error) ?? "\(error)")
                     let bare = PulledOutcome(
                         only.claim, .succeededWithoutOutput(flaw), note: only.note, enqueuedOn: only.enqueuedOn)
-                    return try await endAlone((PullReport(report.verb, [bare], by: report.caller), nil))
+                    return try await endAlone(PullReport(report.verb, [bare], by: report.caller))
                 }
                 intake.worker?.noteHeldUp(report.outcomes[0].claim.identity, refusal: DatabaseFault.refusal(error))
                 throw error
@@ -103,7 +160,7 @@ final class PullOutcomes: Sendable {
         var (receipts, refusal): ([PullReceipt], (any Error)?) = ([], nil)
         for outcome in report.outcomes {
             do {
-                let answer = try await endAlone((PullReport(report.verb, [outcome], by: report.caller), nil))
+                let answer = try await endAlone(PullReport(report.verb, [outcome], by: report.caller))
                 try await store.settle(pulled: answer.unsettled)
                 receipts += answer.receipts
             } catch  where DatabaseFault.refusal(error) != nil {
@@ -115,21 +172,38 @@ final class PullOutcomes: Sendable {
         return Answer(receipts: receipts, unsettled: [])
     }
 
-    private func endTogether(_ requests: [Request]) async throws -> [Answer?] {
+    private func endTogether(_ requests: [PullExchange]) async throws -> [Answer?] {
+        var answers = try await succeed(requests)
+        let rest = answers.indices.filter { answers[$0] == nil }
+        if rest.isEmpty { return answers }
+        do {
+            for (index, answer) in zip(rest, try await complete(rest.map { requests[$0] })) { answers[index] = answer }
+        } catch  where rest.count < requests.count {
+            // The others have their answers. The request that has caused the error gets it again.
+            logger.debug("\(rest.count) requests could not share a statement: \(error)")
+        }
+        return answers
+    }
+
+    /// Takes the usual way.
+    private func complete(_ requests: [PullExchange]) async throws -> [Answer?] {
         let receipts = try await store.complete(together: requests.map(\.report), retryAgeMax: retryAgeMax)
         let deliveries = await publish(zip(receipts, requests).map { ($0 ?? [], $1.report) })
         var answers = zip(receipts, deliveries).map { own, unsettled in
             own.map { Answer(receipts: $0, unsettled: unsettled) }
         }
+        let claims = answers.indices.compactMap { index in
+            answers[index] == nil ? nil : requests[index].next.map { (index: index, request: $0) }
+        }
         do {
-            try await store.settle(pulled: Array(deliveries.joined()), isShared: true)
-            for index in answers.indices { answers[index]?.unsettled = [] }
-            let claims = answers.indices.compactMap { index in
-                answers[index] == nil ? nil : requests[index].next.map { (index: index, request: $0) }
+            let ended = Array(deliveries.joined())
+            if claims.isEmpty {
+                try await store.settle(pulled: ended, isShared: true)
+            } else {
+                let claimed = try await store.claim(together: claims.map(\.request), settling: ended, plugins: plugins)
+                for (claim, answer) in zip(claims, claimed) { answers[claim.index]?.next = answer }
             }
-            if claims.isEmpty { return answers }
-            let claimed = try await store.claim(together: claims.map(\.request), plugins: plugins)
-            for (claim, answer) in zip(claims, claimed) { answers[claim.index]?.next = answer }
+            for index in answers.indices { answers[index]?.unsettled = [] }
         } catch {
             // Each request does the rest alone. The one that has caused the error gets it again.
             logger.debug("\(requests.count) requests could not share a statement: \(error)")
@@ -141,17 +215,23 @@ final class PullOutcomes: Sendable {
     ///
     /// - Returns: for each request, the deliveries to settle.
     private func publish(_ requests: [(receipts: [PullReceipt], report: PullReport)]) async -> [[PulledDelivery]] {
-        let publications = requests.flatMap(\.receipts).map(publication)
-        var published = await confirm(publications)[...]
-        do {
-            try await store.answered(zip(publications, published).flatMap { $1 ? $0.waiters : [] })
-        } catch {
-            logger.warning("the leader must answer the repeats of \(publications.count) jobs: \(error)")
-            published = publications.map { _ in false }[...]
-        }
+        var published = await publish(requests.flatMap(\.receipts))[...]
         count(requests)
         return requests.map { receipts, report in
             receipts.compactMap { $0.delivery(isPublished: published.removeFirst(), verb: report.verb) }
+        }
+    }
+
+    /// - Returns: for each receipt, whether nothing is left to publish.
+    private func publish(_ receipts: [PullReceipt]) async -> [Bool] {
+        let publications = receipts.map(publication)
+        let confirmed = await confirm(publications)
+        do {
+            try await store.answered(zip(publications, confirmed).flatMap { $1 ? $0.waiters : [] })
+            return confirmed
+        } catch {
+            logger.warning("the leader must answer the repeats of \(publications.count) jobs: \(error)")
+            return publications.map { _ in false }
         }
     }
 

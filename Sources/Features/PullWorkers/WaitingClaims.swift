@@ -21,7 +21,7 @@ final class WaitingClaims: Sendable {
         /// By a number that rises with each wait.
         var waiters: [UInt64: Waiter] = [:]
         /// The current wait of each worker, the oldest first.
-        var order: [(worker: Int64, number: UInt64, credential: PullCredential)] = []
+        var order: [(worker: WaitingWorker, number: UInt64, credential: PullCredential)] = []
         var last: UInt64 = 0
         var rounds: UInt64 = 0
         var isClosed = false
@@ -77,7 +77,7 @@ final class WaitingClaims: Sendable {
     /// A worker has a free slot again, and may be waiting in another request. In a built-in subsystem, the ledger itself
     /// notifies if the end of the job lets others start.
     func noteEnd(by caller: PullCaller) {
-        let isWaiting = state.withLock { $0.order.contains { $0.worker == caller.owner.worker } }
+        let isWaiting = state.withLock { $0.order.contains { $0.worker.id == caller.owner.worker } }
         if isWaiting || !isOnlyBuiltIn(caller.credential) { wakeUp.notify() }
     }
 
@@ -85,11 +85,12 @@ final class WaitingClaims: Sendable {
     ///
     /// - Parameter seen: ``rounds`` before the request's first try; nil if that is not known.
     /// - Returns: nil if the time is over, the client has disconnected or claimed again, or this process stops.
-    func wait(_ request: PullRequest, atMost time: Duration, seen: UInt64?, _ call: HTTPCall) async throws
+    func wait(_ request: PullRequest, as worker: WaitingWorker, atMost time: Duration, seen: UInt64?, _ call: HTTPCall)
+        async throws
         -> PullAnswer?
     {
         let (answers, continuation) = AsyncThrowingStream.makeStream(of: PullAnswer.self)
-        guard let number = add(Waiter(request: request, answer: continuation)) else { return nil }
+        guard let number = add(Waiter(request: request, answer: continuation), of: worker) else { return nil }
         defer { end(number) }
         call.disconnect.whenHappened { self.end(number) }
         // A job may have arrived since the first try. For a plain pull worker, a round must also find the next due time.
@@ -104,11 +105,10 @@ final class WaitingClaims: Sendable {
         }
     }
 
-    private func add(_ waiter: Waiter) -> UInt64? {
+    private func add(_ waiter: Waiter, of worker: WaitingWorker) -> UInt64? {
         state.withLock { state in
             if state.isClosed { return nil }
-            let worker = waiter.request.caller.owner.worker
-            if let other = state.order.first(where: { $0.worker == worker })?.number {
+            if let other = state.order.first(where: { $0.worker.id == worker.id })?.number {
                 if state.waiters[other]?.request.poll ?? 0 > waiter.request.poll ?? 0 { return nil }
                 state.end(other)
             }
@@ -156,12 +156,12 @@ final class WaitingClaims: Sendable {
         let match = plain.isEmpty ? nil : try await store.match(plain, atMost: Self.claimsMax)
         var chosen = Set(match?.workers ?? [])
         for chooser in plugins.choosers {
-            let granted = waiting.filter { $0.credential.allows(chooser.subsystem) }.map { $0.worker }
+            let granted = waiting.filter { $0.credential.allows(chooser.subsystem) }.map { $0.worker.id }
             chosen.formUnion(await self.match(granted, for: chooser))
         }
         if chosen.isEmpty { return match?.wait }
         return await withTaskGroup(of: Bool.self) { [chosen] group in
-            for entry in waiting where chosen.contains(entry.worker) {
+            for entry in waiting where chosen.contains(entry.worker.id) {
                 group.addTask { await self.claim(entry.number) }
             }
             return await group.reduce(false) { $0 || $1 } ? .zero : match?.wait

@@ -10,6 +10,8 @@ struct Member: Equatable {
     }
 
     let id: ID
+    /// Its ctid, which cannot change while it is locked.
+    private let rowID: String
     var detector = Detector()
     private var name, lesson, item, reason: String?
     private var score: Double
@@ -23,6 +25,7 @@ struct Member: Equatable {
 
     init(_ row: SQL.MembersLockRow) {
         id = ID(classID: row.classID, learner: row.learner)
+        rowID = row.rowID
         (name, lesson, item) = (row.name, row.lesson, row.item)
         detector.history = LearnerHistory(bytes: row.history)
         (detector.state, detector.since) = (LearnerState(rawValue: row.state) ?? .working, row.since.milliseconds)
@@ -74,11 +77,12 @@ struct Member: Equatable {
             members.map { PostgresTimestamp(milliseconds: time($0.detector)) }
         }
         let save = SQL.membersSave(
-            classes: members.map(\.id.classID), learners: members.map(\.id.learner), names: members.map(\.name),
+            rowIDs: members.map(\.rowID), names: members.map(\.name),
             lessons: members.map(\.lesson), items: members.map(\.item), activeAt: times(\.history.activeAt),
             histories: members.map(\.detector.history.bytes), states: members.map(\.detector.state.rawValue),
             since: times(\.since), scores: members.map(\.score), reasons: members.map(\.reason),
             hasAlert: members.map(\.detector.hasAlert), endedAt: times(\.endedAt),
+            classes: members.map(\.id.classID), learners: members.map(\.id.learner),
             struggles: members.map(\.strugglesWithItem))
         // The highest scores get what is left of a budget.
         let decided = members.filter { $0.decision != nil }.sorted { $0.score > $1.score }

@@ -131,7 +131,7 @@ extension UsabilityStore {
 
     /// Assesses the learners who send nothing, updates the cohorts, and deletes old data.
     ///
-    /// - Parameter enqueuedAt: the job has waited in the same queue as the events. If it is late, their silence is the fleet's fault.
+    /// - Parameter enqueuedAt: the job has waited behind the events. If it is late, their silence is the fleet's fault.
     ///   Nil for a retry, which is late for another reason.
     package func review(enqueuedAt: Milliseconds?) async throws {
         let upkeep = try await pool.execute(SQL.reviewBegin())

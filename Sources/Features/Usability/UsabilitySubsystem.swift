@@ -8,7 +8,7 @@ import Synchronization
 /// Stores what learners do, and finds those who struggle. docs/how-to/usability.md describes it for users.
 ///
 /// ```
-///  app ──record──▶ queue ──▶ one transaction: lock learners ▶ store events ▶ Detector ▶ alert ▶ gaia.outbox
+///  app ──record─▶ backlog ─▶ one transaction: lock learners ▶ store events ▶ Detector ▶ alert ▶ gaia.outbox
 ///  leader ─review─▶                                                                                 │
 ///                                         teacher's page ◀── gaia web ◀── gaia.events ◀── leader ◀──┘
 /// ```
@@ -19,8 +19,11 @@ package final class UsabilitySubsystem: Subsystem {
     /// How long `gaia status` mentions rejected events.
     private static let noticeTime: Duration = .seconds(300)
     package static let timeout: Duration = .seconds(60)
+    /// More jobs would only wait for a connection, while other workers could run them.
+    static let slotsMax = 32
 
     private let settings: UsabilitySettings
+    private let turns = BatchTurns()
     private let pool: @Sendable () -> PostgresPool
     /// By outcome. They start at zero, so that Prometheus sees their first increase.
     private let events: [String: Counter]
@@ -55,8 +58,7 @@ package final class UsabilitySubsystem: Subsystem {
         ]
     }
 
-    /// More jobs would only wait for a connection, while other workers could run them.
-    package var slotLimit: Int? { 32 }
+    package var slotLimit: Int? { Self.slotsMax }
 
     package var notices: [String] { rejection.withLock { $0.map { $0.until > .now ? [$0.notice] : [] } ?? [] } }
 
@@ -65,7 +67,7 @@ package final class UsabilitySubsystem: Subsystem {
     private var store: UsabilityStore { UsabilityStore(pool: pool(), settings) }
 
     private func record(_ batch: RecordParameters, key: String) async throws -> RecordOutput {
-        let output = try await store.record(batch)
+        let output = try await turns.take(for: batch) { try await store.record(batch) }
         let counts = [
             "stored": output.stored, "repeated": output.repeated, "withheld": output.withheld,
             "rejected": output.rejected,

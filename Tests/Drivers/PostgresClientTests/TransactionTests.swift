@@ -31,6 +31,22 @@ struct TransactionTests {
         }
     }
 
+    @Test("A query can commit its first part, also if the second fails, but not inside a transaction")
+    func twoTransactions() async throws {
+        try await withDatabase(size: 1) { pool, _ in
+            try await pool.script("create table t (id int primary key)")
+            func adding(_ first: Int32, _ second: Int32) -> PostgresQuery<(Int, Int)> {
+                insert.count([.int32(first)]).commit(then: insert.count([.int32(second)]))
+            }
+            #expect(try await pool.execute(adding(1, 2)) == (1, 1))
+            #expect(try await failure { try await pool.execute(adding(3, 1)) }.sqlState == "23505")
+            #expect(try await failure { try await pool.execute(adding(1, 4)) }.sqlState == "23505")
+            let nested = try await failure { try await pool.withTransaction { try await $0.execute(adding(5, 6)) } }
+            #expect(nested.sqlState == "25001")
+            #expect(try await pool.execute(count).single().get(0) == 3)
+        }
+    }
+
     @Test("If the body ignores a failed statement, the transaction throws because nothing was committed")
     func swallowedFailure() async throws {
         try await withDatabase(size: 1) { pool, _ in

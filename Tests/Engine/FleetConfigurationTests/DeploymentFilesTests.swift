@@ -116,7 +116,7 @@ struct DeploymentFilesTests {
         // A section, a member of a job's parameters, and names in SQL.
         let others = [
             "worker.slots", "limits.memory_bytes", "usability.alert_threshold", "usability.answer_alert",
-            "usability.take_snapshots", "usability.learner_state", "limits.file_bytes",
+            "usability.take_snapshots", "usability.learner_state", "usability.choose_lane", "limits.file_bytes",
         ]
         for search in searches {
             let found = try await Self.verdict(

@@ -27,11 +27,21 @@ struct CostTests {
         }
     }
 
+    @Test("A pull worker reports successes and takes new jobs in one round trip", arguments: [1, 10])
+    func exchange(jobs: Int) async throws {
+        try await CountedFleet.with { fleet in
+            let cost = try await fleet.costOfExchange(jobs: jobs)
+            #expect(cost.roundTrips == 1)
+        }
+    }
+
     @Test("A job costs no more in a large fleet than in a small one", arguments: Statistics.allCases)
     func growth(_ statistics: Statistics) async throws {
         try await CountedFleet.with { fleet in
-            // `gaia.sessions_with` counts up to 20 sessions, so the small fleet has that many.
-            for crowd in Crowd.allCases { try await fleet.add(crowd == .waitingSessions ? 20 : 2, crowd) }
+            // `gaia.sessions_with` counts up to 20 sessions, and a match reads 16 workers. So the small fleet has that many.
+            for crowd in Crowd.allCases {
+                try await fleet.add([.waitingSessions, .waitingPullWorkers].contains(crowd) ? 20 : 2, crowd)
+            }
             if statistics != .none { try await fleet.analyze() }
             var small = try await fleet.costs()
             for crowd in Crowd.allCases {

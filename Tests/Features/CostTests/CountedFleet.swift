@@ -22,14 +22,15 @@ enum JobPath: CaseIterable {
         case .retry: (8, 11)
         case .fairJob, .jobInGroup: (7, 11)
         case .stepAndSignal: (12, 19)
-        case .pulledJob, .sessionTask, .taskForOneSession: (7, 11)
+        case .pulledJob, .sessionTask, .taskForOneSession: (5, 14)
         }
     }
 }
 
 /// Something that can grow in a fleet. Finished jobs come first, because PostgreSQL rightly reads a tiny table whole.
 enum Crowd: CaseIterable {
-    case finishedJobs, workers, waitingPullWorkers, waitingSessions, subjects, groups, sleepingJobs, types
+    case finishedJobs, workers, waitingPullWorkers, workersOfOtherSubsystems, waitingSessions, subjects, groups,
+        sleepingJobs, types
 }
 
 /// A ledger with the subsystems `test` (mode fifo), `fair`, `pull` and `session`, and a worker for each. It has no processes, so
@@ -40,7 +41,8 @@ struct CountedFleet {
     private let worker: WorkerEpoch
     private let puller, session: PullCaller
     /// The pull workers and the sessions that wait for a job. The first has waited longest.
-    private var waitingPullers, waitingSessions: [Int64]
+    private var waitingPullers: [WaitingWorker]
+    private var waitingSessions: [Int64]
     private var lastNumber = 0
 
     private var store: FleetStore { pull.store }
@@ -63,7 +65,7 @@ struct CountedFleet {
             token: PullCredential(principal: "token:t:0", scopes: ["session", "pull"]))
         try await store.remember(subsystems: ["fair"])
         _ = try await store.setMode(.fair, of: "fair")
-        try await store.serveByPull("pull")
+        for name in ["pull", "idle"] { try await store.serveByPull(name) }
         worker = try await store.register(
             WorkerRegistration(name: "w", host: "here", processID: 1, subsystems: ["test", "fair"], slots: 5),
             lease: noTimeLimit)
@@ -71,7 +73,7 @@ struct CountedFleet {
         session = try await pull.session("session") { ($0.lesson, $0.capabilities) = ("shared", ["docker", "gpu"]) }
         // No session can take this task, so each choice must get past it.
         try await pull.offer("stuck", lesson: "shared", priority: 1, capabilities: ["docker", "tpu"], paths: ["stuck"])
-        (waitingPullers, waitingSessions) = ([puller.owner.worker], [session.owner.worker])
+        (waitingPullers, waitingSessions) = ([try await pull.waiting(puller)], [session.owner.worker])
     }
 
     func analyze() async throws {
@@ -100,6 +102,19 @@ struct CountedFleet {
         return costs
     }
 
+    /// What the request of a busy pull worker costs: it reports the successes of `count` jobs, and claims as many.
+    mutating func costOfExchange(jobs count: Int) async throws -> Cost {
+        for _ in 0..<2 * count { try await pull.offer(Job(type: "pull.do.v1", key: newKey(), payload: Self.payload)) }
+        let outcomes = try await pull.claim(puller, atMost: count).map { PulledOutcome($0, .succeeded(output: "1")) }
+        let exchange = PullExchange(
+            PullReport(.complete, outcomes, by: puller), next: PullRequest(puller, id: newKey(), jobsMax: count))
+        return try await meter.cost { [store] in
+            let answer = try await store.succeed([exchange]).answers[0]
+            try #require(
+                answer?.receipts.map(\.state) == outcomes.map { _ in .succeeded } && answer?.next?.jobs.count == count)
+        }
+    }
+
     private mutating func newKey() -> String {
         lastNumber += 1
         return "k-\(lastNumber)"
@@ -115,7 +130,14 @@ struct CountedFleet {
             try await meter.pool.script("select fixture.add_worker(name, '{test,fair}') \(eachName)")
         case .waitingPullWorkers:
             for name in names {
-                waitingPullers.append(try await pull.session(name) { $0.subsystems = ["pull"] }.owner.worker)
+                waitingPullers.append(try await waiting(pull.session(name) { $0.subsystems = ["pull"] }))
+            }
+        case .workersOfOtherSubsystems:
+            // One token can have only 1,000 workers.
+            let token = PullCredential(principal: "token:u:0", scopes: ["idle"])
+            let other = PullLedger(ledger: pull.ledger, intake: pull.intake, term: pull.term, token: token)
+            for name in names {
+                waitingPullers.insert(try await waiting(other.session(name) { $0.subsystems = ["idle"] }), at: 0)
             }
         case .waitingSessions:
             for name in names {
@@ -143,6 +165,15 @@ struct CountedFleet {
                 try await end(claim, .suspend)
             }
         }
+    }
+
+    /// The backlog can have jobs, so the worker is busy during its claim.
+    private func waiting(_ caller: PullCaller) async throws -> WaitingWorker {
+        let change = "select fixture.set_time('pull worker busy', TIME, '{\(caller.owner.worker)}')"
+        try await meter.pool.script(change.replacing("TIME", with: "'infinity'"))
+        let worker = try await pull.waiting(caller)
+        try await meter.pool.script(change.replacing("TIME", with: "null"))
+        return worker
     }
 
     /// These jobs have a low priority. So they stay in the backlog, and each pick must get past them.
@@ -222,8 +253,9 @@ struct CountedFleet {
         let claim = try await pull.claim(caller, atMost: 1).head()
         try #require(claim.identity.key == key)
         let report = PullReport(.complete, [PulledOutcome(claim, .succeeded(output: "1"))], by: caller)
-        let receipt = try await store.complete(report, retryAgeMax: RetryPolicy.ageDefault).head()
-        try await store.settle(pulled: [try #require(receipt.delivery(isPublished: true, verb: .complete))])
+        let successes = try await store.succeed([PullExchange(report)])
+        try #require(successes.answers[0]?.receipts.first?.state == .succeeded)
+        try await store.notePublished([successes.publication])
     }
 
     private func claim(_ request: ClaimRequest) async throws -> ClaimID {

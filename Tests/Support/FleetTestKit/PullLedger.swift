@@ -21,7 +21,7 @@ package struct PullLedger: Sendable {
 
     /// Tests make tasks older instead of waiting.
     package static let affinityWait: Duration = .seconds(3_600)
-    private static let plugins = PullPlugins(
+    package static let plugins = PullPlugins(
         choosers: [SessionTask.chooser(affinityWait: affinityWait)], members: [SessionsFeature().pullMembers])
 
     package static func with(_ body: @Sendable (PullLedger) async throws -> Void) async throws {
@@ -88,6 +88,13 @@ package struct PullLedger: Sendable {
         return try await store.claim(request, plugins: Self.plugins).claims
     }
 
+    /// Makes a claim that must get no job, as the first try of a request that then waits.
+    package func waiting(_ caller: PullCaller) async throws -> WaitingWorker {
+        let answer = try await store.claim(PullRequest(caller, id: "\(UInt64.random(in: 0 ... .max))", jobsMax: 1))
+        try #require(answer.jobs.isEmpty)
+        return answer.worker
+    }
+
     package func keys(_ caller: PullCaller, atMost count: Int = 100) async throws -> [String] {
         try await claim(caller, atMost: count).map(\.identity.key)
     }
@@ -118,6 +125,12 @@ package struct PullLedger: Sendable {
             }
         let report = PullReport(
             verb.flatMap(PullVerb.init) ?? usual, [PulledOutcome(claim, outcome, note: note)], by: caller)
+        let successes = try await store.succeed([PullExchange(report)])
+        if let receipt = successes.answers[0]?.receipts[0] {
+            try await store.publishResults(of: [claim.identity])
+            try await store.notePublished([successes.publication])
+            return receipt.state
+        }
         let receipt = try await store.complete(report, retryAgeMax: RetryPolicy.ageDefault)[0]
         if let delivery = receipt.delivery(isPublished: false, verb: report.verb) {
             try await store.settle(pulled: [delivery])

@@ -23,6 +23,8 @@ final class SessionRun: Sendable {
         var leaseEnds: [String: Double] = [:]
     }
 
+    private static let countDelay: Duration = .seconds(11)
+
     private let options: SessionsBench
     private let lab: Lab
     private let url, secret: String
@@ -85,12 +87,25 @@ final class SessionRun: Sendable {
     }
 
     private func throughput() async throws {
-        let before = try await rowsRead()
+        // Heartbeats and the leader's checks read rows also without tasks. PostgreSQL can report a connection's counts 10 s late.
+        try await Task.sleep(for: Self.countDelay)
+        let (first, quiet) = (try await rowsRead(), ContinuousClock.now)
+        try await Task.sleep(for: Self.countDelay)
+        let (before, quietSeconds) = (try await rowsRead(), quiet.secondsAgo)
+        let idle = before.merging(first) { ($0 - $1) / quietSeconds }
         let begin = ContinuousClock.now
         try await enqueue("throughput", 0..<options.tasks)
         try await awaitResults("throughput")
         report.add("throughput", Double(options.tasks) * 60 / begin.secondsAgo, "tasks/min")
-        let read = try await rowsRead().map { (table: $0, rows: ($1 - before[$0, default: 0]) / Double(options.tasks)) }
+        try await Task.sleep(for: Self.countDelay)
+        let (after, seconds) = (try await rowsRead(), begin.secondsAgo)
+        let read = after.map { table, rows in
+            (
+                table: table,
+                rows: (rows - before[table, default: 0] - seconds * idle[table, default: 0]) / Double(options.tasks)
+            )
+        }
+        report.add("rows read while the sessions wait", idle.values.reduce(0, +), "rows/s")
         report.add("rows read for a task", read.reduce(0) { $0 + $1.rows }, "rows")
         for (table, rows) in read.sorted(by: { $0.rows > $1.rows }).prefix(3) {
             report.add("of these, in \(table)", rows, "rows")

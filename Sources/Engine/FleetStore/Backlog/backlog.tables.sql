@@ -99,6 +99,7 @@ create index lane_open on gaia.lane (subsystem, type, generation desc, priority 
 create index lane_oldest on gaia.lane (subsystem, type, generation, priority desc, head) where head > 0 and opens_at is null;
 create index lane_closed on gaia.lane (subsystem, opens_at) where opens_at is not null;
 create index lane_left on gaia.lane (subsystem) where head is not null and roots <> '{}';
+create index lane_alone on gaia.lane (subsystem) where must_run_alone and head is not null;
 create index lane_empty on gaia.lane (subsystem, generation, charged_at) where head is null;
 
 -- Each subject's share of the slots. A subject with weight 2 gets twice the slot time of a subject with the default weight of 1.

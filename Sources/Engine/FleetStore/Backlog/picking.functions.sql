@@ -65,9 +65,11 @@ declare
     number constant bigint := gaia.next_number('gaia.backlog_position');
 begin
     update gaia.backlog
-    set state = 'taken', taken_at = moment, take_number = number, is_replaceable = false,
-        (worker, epoch, request) = (select workers[nth], epochs[nth], requests[nth] from array_position(keys, key) nth)
-    where key = any (keys) and subsystem = the_subsystem;
+    set state = 'taken', taken_at = moment, take_number = number, is_replaceable = false, worker = given.worker, epoch = given.epoch,
+        request = given.request
+    from unnest(keys, workers, epochs, requests) as given (key, worker, epoch, request),
+        lateral (select ctid as row_id from gaia.backlog where key = given.key and subsystem = the_subsystem offset 0) entry
+    where backlog.ctid = entry.row_id;
 end $$;
 
 -- Lists the types that have an open lane: ready jobs of a subject whose limit is not used up. It needs one index lookup for each type.

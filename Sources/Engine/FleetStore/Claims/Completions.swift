@@ -182,9 +182,8 @@ extension FleetStore {
         let write = Self.succeeding(completions) ?? Self.writing(completions, worker: worker)
         let waits = Self.suspending(completions).before(Self.awaitingLimits(completions))
         let deferring = Self.deferring(completions, worker: worker)
-        let (deferred, completed, parked) = try await lockingJobs(
-            deferring.and(write, SQL.waiters(keys: completions.keys)).before(statements).before(waits))
-        let waiters = Self.byJob(parked)
+        let (deferred, completed, waiters) = try await lockingJobs(
+            deferring.and(write, Self.waiters(keys: completions.keys)).before(statements).before(waits))
 
         var answers = [CompletionAnswer](repeating: .fenced, count: completions.count)
         var written = 0
@@ -252,13 +251,17 @@ extension FleetStore {
     /// The waiters of jobs that have ended.
     package func waiters(of identities: [JobIdentity]) async throws -> [Waiter] {
         if identities.isEmpty { return [] }
-        var waiters = Self.byJob(try await pool.execute(SQL.waiters(keys: identities.keys)))
+        var waiters = try await pool.execute(Self.waiters(keys: identities.keys))
         return identities.flatMap { waiters.removeValue(forKey: $0) ?? [] }
     }
 
-    /// Groups the rows of `SQL.waiters`. A recheck is listed only if its job has no waiter, because it is deleted with the waiters.
-    private static func byJob(_ waiters: [Waiter]) -> [JobIdentity: [Waiter]] {
-        Dictionary(grouping: waiters, by: \.identity).mapValues { $0.count == 1 ? $0 : $0.filter { $0.replyTo != nil } }
+    /// The waiters of the jobs with these keys. A recheck is listed only if its job has no waiter, because it is deleted with the waiters.
+    package static func waiters(keys: [String]) -> PostgresQuery<[JobIdentity: [Waiter]]> {
+        SQL.waiters(keys: keys).map { (waiters: [Waiter]) in
+            Dictionary(grouping: waiters, by: \.identity).mapValues {
+                $0.count == 1 ? $0 : $0.filter { $0.replyTo != nil }
+            }
+        }
     }
 
     /// The short statement for a batch of successes. Nil if any attempt has ended in another way.

@@ -54,7 +54,7 @@ package final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable
     private func run(_ batch: [Request], _ together: ([Request]) async throws -> [Answer?]) async -> [Turn] {
         do {
             return try await together(batch).map { $0.map { .answered(.success($0)) } ?? .alone }
-        } catch let error as PostgresError where Self.isOutage(error) && !Task.isCancelled {
+        } catch let error as PostgresError where error.isOutage && !Task.isCancelled {
             // The requests that wait must not sit through one timeout after the other.
             let turn: Turn = error.kind == .unavailable ? .answered(.failure(error)) : .alone
             for waiter in waiting.withLock({ exchange(&$0, with: []) }) ?? [] { waiter.turn.resume(returning: turn) }
@@ -63,10 +63,6 @@ package final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable
             // The request that has caused the error gets it again.
             return batch.map { _ in .alone }
         }
-    }
-
-    private static func isOutage(_ error: PostgresError) -> Bool {
-        error.sqlState == nil && ![.connectionLost, .outcomeUnknown, .decoding].contains(error.kind)
     }
 
     /// Takes the other requests of the batch that starts now.
@@ -90,6 +86,11 @@ package final class RequestMerger<Request: Sendable, Answer: Sendable>: Sendable
         }
         first?.turn.resume(returning: .run)
     }
+}
+
+extension PostgresError {
+    /// Whether another statement would only wait, and then fail in the same way.
+    package var isOutage: Bool { sqlState == nil && ![.connectionLost, .outcomeUnknown, .decoding].contains(kind) }
 }
 
 /// Repeats a statement once if its connection was lost. The statement must be safe to repeat. The pool itself waits

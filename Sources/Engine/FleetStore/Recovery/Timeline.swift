@@ -40,7 +40,7 @@ extension FleetStore {
     package func beginTimeline() async throws { try await pool.execute(SQL.beginTimeline()) }
 
     /// A statement that fails its transaction unless the ledger is on each of these servers: see ``EnqueuedJobs``.
-    static func requiring(servers: [String]) -> PostgresQuery<String> {
+    package static func requiring(servers: [String]) -> PostgresQuery<String> {
         SQL.requireServer(servers: Set(servers).sorted())
     }
 

@@ -5,11 +5,55 @@
 select set_config('lock_timeout', '250ms', true);
 
 -- name: pullClaim :many
+-- returns: ClaimRow
 -- null: @polls[]
-select the_worker as worker, the_poll as poll, the_status as status, has_jobs
+select the_worker as worker, the_poll as poll, the_status as status, the_kind as kind
 from gaia.claim_pulled(
     principals => @principals, scopes => @scopes, workers => @workers, epochs => @epochs, requests => @requests, polls => @polls,
     wanted => @jobs_max, choosers => @choosers::jsonb);
+
+-- name: pullSucceed :many
+-- null: reply_to, correlation_id, subject, traceparent, aged_from, wait_us
+-- not null: subsystem, key, type, attempt, attempts_max, claimed_at, finished_at
+select subsystem, key, type, attempt, attempts_max, reply_to, correlation_id, subject, traceparent, aged_from, claimed_at, finished_at,
+    wait_us
+from gaia.succeed_locked(
+    gaia.begin_publication(
+        publication => @publication::text::uuid, principals => @principals, scopes => @scopes, workers => @workers, epochs => @epochs,
+        are_claiming => @are_claiming, reports => @reports, subsystems => @subsystems, keys => @keys, tokens => @tokens),
+    @outputs);
+
+-- name: pullSettleSucceeded :many
+-- null: name
+-- Follows `SQL.pullSucceed` in its transaction. Returns a row for each report, with the name of its worker if it was written.
+select name from gaia.settle_publication(@publication::text::uuid, @claiming_workers), unnest(gaia.reporting_workers()) name;
+
+-- name: pullClaimAfter :many
+-- returns: ClaimRow
+-- Like `SQL.pullClaim`, for the reports that `SQL.pullSucceed` has written in this transaction. @reports has the position of each.
+select the_worker as worker, the_poll as poll, the_status as status, the_kind as kind
+from (
+    select array_agg(case when name is not null then worker end) as workers
+    from unnest(@workers::int8[], @reports::int4[]) as given (worker, report), lateral (select (gaia.reporting_workers())[report]) own (name)
+    having count(name) > 0
+) ended, gaia.claim_pulled(
+    principals => @principals, scopes => @scopes, workers => ended.workers, epochs => @epochs, requests => @requests, polls => null,
+    wanted => @jobs_max, choosers => @choosers::jsonb);
+
+-- name: pullPublished :count
+-- If a crash loses this, results are only published twice.
+delete from gaia.pull_publication
+where id = any (@publications::text[]::uuid[]) and (select set_config('synchronous_commit', 'off', true)) is not null;
+
+-- name: pullRecoverPublications :count
+-- `gaia web` waits a second for the broker, and deletes its rows soon after. So it has given up on a row that is 5 seconds old.
+-- While an old snapshot is open, deleted rows pile up. So most calls look only at the last minute. With @looks_everywhere, we also find
+-- the rows from a time without a leader, and from before the clock was set back.
+select gaia.recover_publications(earliest, latest)::text
+from gaia.leader, (
+    values (case when @looks_everywhere::bool then '-infinity' else now() - interval '1 minute' end, now() - interval '5 seconds'),
+        (now() + interval '5 seconds', 'infinity')) as span (earliest, latest)
+where term = @term;
 
 -- name: pullSingly :count
 -- Makes the claim of this transaction use gaia.claim_singly.
@@ -20,64 +64,63 @@ select set_config('gaia.claims_singly', 'on', true);
 select coalesce(nullif(current_setting('gaia.refused_claim', true), ''), '{}')::text[];
 
 -- name: pullJobs :many
--- null: @requests[]
--- The jobs that requests have claimed, as `ClaimedJob` in openapi.json.
+-- null: @requests[], key_suffix, step_keys, step_key_suffix, deadline_ms, subject, group_name, traceparent, progress, run, headers
+-- null: steps, undo_reason, members
+-- not null: number, subsystem, key, token, type, payload, attempt, attempts_max, created_at
+-- The jobs that requests have claimed. `number` is the position of the request.
 -- A worker that registers again passes no request, and gets all its jobs. But one token must not start a job twice, or an at-most-once
 -- step. So claims are left out that may have ended in a lost commit, or have begun such a step. To bound the answer, we also leave out
 -- claims with more than 4 MB of steps. A renewal lists all those claims, and the worker releases them.
--- @readable: what each worker can read, separated by spaces. @blank_members: what a job gets in place of the members of a plugin.
-select coalesce((
-    select array_agg(gaia.with_members(json_build_object(
-        'id', id, 'token', token, 'type', type, 'key', key, 'payload', payload::json,
-        'idempotency_key', id || gaia.revision_suffix(revisions, ''),
-        'step_keys', coalesce(case when revisions is not null then (
-            select json_object_agg(name, id || '/' || name || gaia.revision_suffix(revisions, name))
-            from jsonb_object_keys(revisions) name where name not in ('', '/')) end, '{}'),
-        'step_key_suffix', gaia.revision_suffix(revisions, '/'),
-        'attempt', attempt, 'max_attempts', attempts_max, 'claim_limit_ms', coalesce(claim_limits -> subsystem, '600000'),
-        'deadline_ms', gaia.to_ms(deadline_at - claimed_at), 'subject', subject, 'group', group_name,
-        'traceparent', traceparent, 'progress', progress - 'at', 'run', run, 'headers', coalesce(headers, '{}'),
-        'created_at', to_char(created_at at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'),
-        'steps', coalesce(case when steps > 0 then gaia.claimed_steps(subsystem, key, readable) end, '{}')
-    ), case when is_undoing then gaia.with_undo_reason(members, subsystem, key) else members end)
-    order by taken_at, priority desc, turn)
-    from gaia.pull_claim claim, lateral (
-        select subsystem || '/' || key as id, string_to_array(readable_words, ' ') || subsystem as readable
-    ) derived, lateral (
-        select coalesce(
-            case when subsystem = any (built_in) then gaia.plugin_members(subsystem, key, 'claim', readable) end, @blank_members::json)
-    ) plugin (members)
-    where worker = given.worker and epoch = given.epoch
-      and case when given.request is null then steps_started = 0 and step_bytes <= 4 << 20 and not gaia.may_have_ended(token)
-          else request = given.request end), '{}')
-from unnest(@workers::int8[], @epochs::int4[], @requests::text[], @readable::text[])
-    with ordinality as given (worker, epoch, request, readable_words, number), (
+-- @readable: what each worker can read, separated by spaces.
+select number, subsystem, key, token, type, payload, attempt, attempts_max, created_at,
+    coalesce((claim_limits -> subsystem)::int8, 600000) as claim_limit_ms, gaia.to_ms(deadline_at - claimed_at) as deadline_ms,
+    subject, group_name, traceparent, (progress - 'at')::text as progress, run, headers::text as headers,
+    nullif(gaia.revision_suffix(revisions, ''), '') as key_suffix, nullif(gaia.revision_suffix(revisions, '/'), '') as step_key_suffix,
+    case when revisions is not null then (
+        select json_object_agg(name, subsystem || '/' || key || '/' || name || gaia.revision_suffix(revisions, name))::text
+        from jsonb_object_keys(revisions) name where name not in ('', '/')) end as step_keys,
+    case when steps > 0 then gaia.claimed_steps(subsystem, key, string_to_array(readable, ' ') || subsystem)::text end as steps,
+    case when is_undoing then gaia.undo_reason_of(subsystem, key) end as undo_reason,
+    case when subsystem = any (built_in)
+        then gaia.plugin_members(subsystem, key, 'claim', string_to_array(readable, ' ') || subsystem)::text end as members
+from (
     select jsonb_object_agg(name, claim_limit_ms) as claim_limits, array_agg(name) filter (where is_built_in) as built_in
     from gaia.pull_subsystem
-) settings
-order by given.number;
+) settings, unnest(@workers::int8[], @epochs::int4[], @requests::text[], @readable::text[])
+    with ordinality as given (worker, epoch, request, readable, number), lateral (
+    select * from gaia.pull_claim
+    where worker = given.worker and epoch = given.epoch and coalesce(request = given.request, true)
+      and (given.request is not null or steps_started = 0 and step_bytes <= 4 << 20 and not gaia.may_have_ended(token))
+    order by taken_at, priority desc, turn) claim;
 
 -- name: pullMatch :many
 -- null: wait_ms
 -- For each type with jobs in an open lane: how many are ready, which waiting workers can take them, and when a limit lets more start.
 -- A subsystem has one more row if it has jobs that only wait for a time. The statement locks nothing.
--- @waiting: the worker that has waited longest comes first. @limit: the most jobs and workers of a row.
+-- @waiting: the worker that has waited longest comes first. @kinds: gaia.worker_kind of each. @limit: the most jobs and workers of a row.
 with served as materialized (
     select name, gaia.has_limits(name) as has_limits from gaia.subsystem where is_remote and chooser is null
-), free as materialized (
-    -- PostgreSQL computes only as many of these rows as are read.
-    select worker.*
-    from unnest(@waiting::int8[]) as waiting (id), lateral (select * from gaia.free_pull_worker where id = waiting.id offset 0) worker
-    where jobs = 0 or worker.id <> all (array(select unnest(gaia.reserved_workers(array(select name from served)))))
+), kinds as materialized (
+    -- We read one worker of each kind, and later only workers whose kind fits a job.
+    select kind, subsystems, types
+    from (select kind, array_agg(id) as ids from unnest(@waiting::int8[], @kinds::int8[]) as waiting (id, kind) group by kind) grouped,
+        lateral (
+            select subsystems, types from unnest(ids) as one (id), gaia.live_pull_worker_by_id(one.id)
+            where gaia.worker_kind(subsystems, types) = kind limit 1) example
 )
 select case when type is null then 1 else (
         select greatest(count(*), 1)
         from (select from gaia.backlog where subsystem collate "C" = served.name and state = 'ready' limit @limit) ready
     ) end as jobs,
     array(
-        select id from free
-        where coalesce(wait_ms, 0) = 0 and served.name = any (subsystems) and coalesce(type = any (types), true)
-          and (jobs = 0 or not needs_idle)
+        select free.id
+        from (
+            select id from unnest(@waiting, @kinds) as waiting (id, kind)
+            where kind = any (array(select kind from kinds where served.name = any (subsystems) and coalesce(type = any (types), true)))
+            offset 0
+        ) fitting, lateral (select * from gaia.free_pull_worker where id = fitting.id offset 0) free
+        where coalesce(wait_ms, 0) = 0
+          and (jobs = 0 or not needs_idle and free.id <> all ((select gaia.reserved_workers(array(select name from served)))::int8[]))
         limit @limit) as workers,
     nullif(wait_ms, 0) as wait_ms
 from served, lateral (

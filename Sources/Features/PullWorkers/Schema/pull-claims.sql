@@ -74,57 +74,75 @@ begin
     return claimed;
 end $$;
 
--- Claims the jobs that these requests have picked in this transaction, and settles those that it cannot claim. A response that has reached
--- 4 MB gets no further job, and none gets one when all together have reached 32 MB. So the first job always fits, however large it is.
+-- The jobs that these requests have picked in this transaction, and that must wait for another response. A response that has reached 4 MB
+-- gets no further job, and none gets one when all together have reached 32 MB. So the first job always fits, however large it is.
+create or replace function gaia.picks_left_out(workers bigint[], requests text[]) returns text[]
+language plpgsql stable as $$
+begin
+    return array(
+        select subsystem || '/' || key
+        from (
+            select *, fits_response and 32 << 20 > coalesce(sum(bytes) filter (where fits_response) over all_earlier, 0) as fits
+            from (
+                select subsystem, key, taken_at, turn, bytes, 4 << 20 > coalesce(sum(bytes) over earlier, 0) as fits_response
+                from unnest(workers, requests) as given (worker, request), gaia.picked_for(given.worker, given.request) entry
+                left join lateral (
+                    select gaia.claim_bytes(job) as bytes from gaia.job where subsystem = entry.subsystem and key = entry.key offset 0
+                ) job on true
+                where taken_at >= now()
+                window earlier as (partition by given.worker order by taken_at, turn rows between unbounded preceding and 1 preceding)
+            ) sized
+            window all_earlier as (order by taken_at, turn rows between unbounded preceding and 1 preceding)
+        ) judged
+        where not fits);
+end $$;
+
+-- Claims the jobs that these requests have picked in this transaction, and settles those that it cannot claim or that do not fit.
 -- Returns whether a job that fitted could not be claimed, so that another pick is worth a try.
 create or replace function gaia.claim_picked(workers bigint[], requests text[]) returns boolean
 language plpgsql as $$
 declare
+    is_singly constant boolean := coalesce(current_setting('gaia.claims_singly', true) = 'on', false);
     picked record;
+    left_out text[];
+    fitting text[];
     claimed text[];
     has_dropped boolean := false;
 begin
     for picked in
         select batch.*, attempts_max, repeatable, on_claim
         from (
-            select subsystem, array_agg(key) filter (where fits) as keys, array_agg(key) as all_keys, array_agg(taken_at) as taken_ats
-            from (
-                select *, fits_response and 32 << 20 > coalesce(sum(bytes) filter (where fits_response) over all_earlier, 0) as fits
-                from (
-                    select subsystem, key, taken_at, turn, bytes, 4 << 20 > coalesce(sum(bytes) over earlier, 0) as fits_response
-                    from unnest(workers, requests) as given (worker, request), gaia.picked_for(given.worker, given.request) entry
-                    left join lateral (
-                        -- The 100 bytes are for the name, the kind and the state of a step.
-                        select octet_length(payload) + step_bytes + 100 * steps as bytes from gaia.job_by_key(entry.subsystem, entry.key)
-                    ) job on true
-                    where taken_at >= now()
-                    window earlier as (partition by given.worker order by taken_at, turn rows between unbounded preceding and 1 preceding)
-                ) sized
-                window all_earlier as (order by taken_at, turn rows between unbounded preceding and 1 preceding)
-            ) chosen
+            select subsystem, array_agg(key) as keys, array_agg(taken_at) as taken_ats, count(*) over () as subsystems
+            from unnest(workers, requests) as given (worker, request), gaia.picked_for(given.worker, given.request)
+            where taken_at >= now()
             group by subsystem
         ) batch
         left join gaia.pull_subsystem on pull_subsystem.name = batch.subsystem
         order by batch.subsystem
     loop
-        if current_setting('gaia.claims_singly', true) = 'on' then
-            claimed := gaia.claim_singly(picked.subsystem, picked.keys, picked.attempts_max, picked.repeatable);
-        else
-            claimed := gaia.claim_taken(picked.subsystem, picked.keys, picked.attempts_max, picked.repeatable);
+        -- Usually all jobs fit. The claim can check that in passing, unless the responses also have jobs of another subsystem.
+        fitting := picked.keys;
+        claimed := case when picked.subsystems = 1 and not is_singly
+            then gaia.claim_taken(picked.subsystem, fitting, picked.attempts_max, picked.repeatable, bytes_max => 4 << 20) end;
+        if claimed is null then
+            left_out := coalesce(left_out, gaia.picks_left_out(workers, requests));
+            fitting := array(select key from unnest(picked.keys) key where picked.subsystem || '/' || key <> all (left_out));
+            claimed := case when is_singly then gaia.claim_singly(picked.subsystem, fitting, picked.attempts_max, picked.repeatable)
+                else gaia.claim_taken(picked.subsystem, fitting, picked.attempts_max, picked.repeatable) end;
         end if;
         if picked.on_claim is not null then
             execute format('select gaia.%I($1)', picked.on_claim) using claimed;
         end if;
-        continue when cardinality(claimed) = cardinality(picked.all_keys);
-        has_dropped := has_dropped or cardinality(claimed) < cardinality(picked.keys);
+        continue when cardinality(claimed) = cardinality(picked.keys);
+        has_dropped := has_dropped or cardinality(claimed) < cardinality(fitting);
         -- If a job fitted and has not ended, it is locked or refused. Nobody tries it again for a second.
         perform gaia.settle(
             picked.subsystem, array_agg(key), array_agg(taken_at), not has_ended,
             case when fits and not has_ended then interval '1 second' end)
         from (
-            select given.*, coalesce(key = any (picked.keys), false) as fits,
+            select given.*, key = any (fitting) as fits,
                 not exists (select from gaia.job_by_key(picked.subsystem, given.key) where finished_at is null) as has_ended
-            from unnest(picked.all_keys, picked.taken_ats) as given (key, taken_at)
+            from unnest(picked.keys, picked.taken_ats) as given (key, taken_at)
             where key <> all (claimed)
         ) unclaimed
         group by fits, has_ended;
@@ -139,7 +157,7 @@ end $$;
 -- - choosers: the settings of their choosers, by built-in subsystem. If a plugin is off, its subsystem is missing and hands out no jobs.
 create or replace function gaia.claim_pulled(
     principals text[], scopes text[], workers bigint[], epochs integer[], requests text[], polls bigint[], wanted integer[],
-    choosers jsonb) returns table (the_worker bigint, the_poll bigint, the_status text, has_jobs boolean)
+    choosers jsonb) returns table (the_worker bigint, the_poll bigint, the_status text, the_kind bigint)
 language plpgsql as $$
 declare
     begun record;
@@ -155,6 +173,7 @@ begin
     with allowed as materialized (
         -- If all subsystems of a worker were switched to Swift workers, it has nothing left to wait for.
         select given.*, served.names, case when served.names is null then 'draining' else live.status end as status,
+            gaia.worker_kind(live.subsystems, live.types) as kind,
             exists (select from gaia.pull_claims_of(given.worker, given.epoch) where request = given.request) as is_repeat
         from unnest(principals, scopes, workers, epochs, requests, polls, wanted)
                 as given (principal, scope_lines, worker, epoch, request, poll, jobs_max),
@@ -169,10 +188,11 @@ begin
             resent = case when is_repeat then gaia.resent_again(pull, epoch, request) else resent - request end
         from allowed
         where pull.worker = allowed.worker and pull.poll = coalesce(allowed.poll, pull.poll)
-        returning pull.worker, pull.poll, epoch, request, jobs_max, names, status, status = 'ready' and not is_repeat as picks
+        returning pull.worker, pull.poll, epoch, request, jobs_max, names, status, kind, status = 'ready' and not is_repeat as picks
     )
     select array_agg(worker) as all_workers, array_agg(request) as all_requests, array_agg(poll) as polls, array_agg(status) as statuses,
-        max(poll) as poll, array_agg(worker) filter (where picks) as workers, array_agg(epoch) filter (where picks) as epochs,
+        array_agg(kind) as kinds, max(poll) as poll,
+        array_agg(worker) filter (where picks) as workers, array_agg(epoch) filter (where picks) as epochs,
         array_agg(request) filter (where picks) as requests, array_agg(jobs_max) filter (where picks) as wanted,
         array(select distinct unnest(names) from counted where picks) as subsystems
     into begun
@@ -193,7 +213,10 @@ begin
         -- All jobs that a round picks can have ended. The bound keeps the transaction short if thousands have.
         for round in 1..20 loop
             -- A chooser finds a worker for a job that must run alone by itself.
-            reserved := gaia.reserved_workers(array(select name from unnest(offering) name where name <> all (built_in)));
+            reserved := (
+                select case when count(*) > 0 then gaia.reserved_workers(array_agg(name)) else '{}' end from unnest(offering) name
+                where name <> all (built_in)
+                  and exists (select from gaia.lane where subsystem = name and must_run_alone and head is not null offset 0));
             if reserved <> '{}' then
                 perform gaia.pick_pulled(name, false, true, begun.workers, begun.epochs, begun.requests, begun.wanted, reserved)
                 from unnest(turns) name where name <> all (built_in);
@@ -204,9 +227,7 @@ begin
             exit when not gaia.claim_picked(begun.all_workers, begun.all_requests);
         end loop;
     end if;
-    return query
-    select worker, poll, status, exists (select from gaia.picked_for(given.worker, given.request))
-    from unnest(begun.all_workers, begun.all_requests, begun.polls, begun.statuses) as given (worker, request, poll, status);
+    return query select * from unnest(begun.all_workers, begun.polls, begun.statuses, begun.kinds);
 end $$;
 
 -- Takes back claims of a worker that no handler has seen, and returns their jobs. They keep their places in the backlog, and use no

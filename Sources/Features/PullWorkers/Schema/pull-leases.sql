@@ -53,6 +53,10 @@ language sql stable as $$ select * from gaia.live_pull_worker where id = the_wor
 create or replace function gaia.pull_claims_of(the_worker bigint, the_epoch integer) returns setof gaia.pull_claim
 language sql stable as $$ select * from gaia.pull_claim where worker = the_worker and epoch = the_epoch offset 0 $$;
 
+-- Workers of the same kind serve the same subsystems and types. So a search for a job's worker can skip a whole kind.
+create or replace function gaia.worker_kind(subsystems text[], types text[]) returns bigint
+language sql immutable as $$ select hash_array_extended(subsystems || types, 0) $$;
+
 -- A worker's row, if this principal has registered the worker.
 create or replace function gaia.owned_worker(the_principal text, the_worker bigint) returns setof gaia.worker
 language sql stable as $$

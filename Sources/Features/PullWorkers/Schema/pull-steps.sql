@@ -34,13 +34,11 @@ begin
         ) checked);
 end $$;
 
--- Adds `undo_reason` to the further members of a claim whose job winds down.
-create or replace function gaia.with_undo_reason(members json, the_subsystem text, the_key text) returns json
+-- Why a job runs only to undo its steps. In a function of its own, it adds nothing to the plan of a claim.
+create or replace function gaia.undo_reason_of(the_subsystem text, the_key text) returns text
 language plpgsql stable as $$
 begin
-    return (
-        select gaia.with_members(json_build_object('undo_reason', gaia.undo_reason(job)), members)
-        from gaia.job_by_key(the_subsystem, the_key) job);
+    return (select gaia.undo_reason(job) from gaia.job_by_key(the_subsystem, the_key) job);
 end $$;
 
 -- What the attempt of a running job has left open. A Swift worker remembers this itself. For a pull worker we read it when the attempt

@@ -22,18 +22,74 @@ package struct PullAnswer: Sendable {
     package let poll: Int64
     /// The worker's status: `ready`, `busy` or `draining`.
     package let status: String
-    /// The claimed jobs, each as JSON.
-    package var jobs: [String]
+    package let jobs: [ClaimedJob]
+    /// For ``FleetStore/match(_:atMost:)``, if the request then waits.
+    package let worker: WaitingWorker
     /// A job that was left out, because the database refuses its claim.
     var refused: (job: JobIdentity, error: String)?
 
-    package var claims: [ClaimID] {
-        jobs.map(RawJSON.init(unchecked:)).compactMap { job in
-            guard let id = job["id"]?.string.flatMap({ JobIdentity($0) }),
-                let token = job["token"].flatMap({ Int64($0.text) })
-            else { return nil }
-            return ClaimID(id, token: token)
+    package var claims: [ClaimID] { jobs.map(\.claim) }
+}
+
+/// What `gaia.claim_pulled` returns for a request that it has not refused.
+struct ClaimRow: Sendable {
+    let worker, poll: Int64
+    let status: String
+    let kind: Int64
+}
+
+/// A worker whose claim waits for a job.
+package struct WaitingWorker: Sendable {
+    package let id: Int64
+    /// See `gaia.worker_kind`.
+    let kind: Int64
+}
+
+/// A job that a pull worker has claimed.
+package struct ClaimedJob: Sendable {
+    package let claim: ClaimID
+    /// As `ClaimedJob` in openapi.json. PostgreSQL needs twice as long for a job if it builds this text itself.
+    package let document: String
+
+    /// - Parameter blankMembers: an object with what the job gets in place of the members of a plugin.
+    init(_ row: SQL.PullJobsRow, blankMembers: String) {
+        claim = ClaimID(subsystem: row.subsystem, key: row.key, token: row.token)
+        let id = claim.identity.description
+        var text = JSONWriter.object(reserving: row.payload.utf8.count + 512) { json in
+            json.member("id", id)
+            json.member("token", row.token)
+            json.member("type", row.type)
+            json.member("key", row.key)
+            json.member("payload", json: row.payload)
+            json.member("idempotency_key", id + (row.keySuffix ?? ""))
+            json.member("step_keys", json: row.stepKeys ?? "{}")
+            json.member("step_key_suffix", row.stepKeySuffix ?? "")
+            json.member("attempt", row.attempt)
+            json.member("max_attempts", row.attemptsMax)
+            json.member("claim_limit_ms", row.claimLimit.milliseconds)
+            json.member("deadline_ms", json: row.deadline.map { "\($0.milliseconds)" } ?? "null")
+            json.member("subject", orNull: row.subject)
+            json.member("group", orNull: row.groupName)
+            json.member("traceparent", orNull: row.traceparent)
+            json.member("progress", json: row.progress ?? "null")
+            json.member("run", orNull: row.run)
+            json.member("headers", json: row.headers ?? "{}")
+            json.member("created_at", row.createdAt.iso8601)
+            json.member("steps", json: row.steps ?? "{}")
+            if let reason = row.undoReason { json.member("undo_reason", reason) }
+        }.bytes
+        let members = (row.members ?? blankMembers).utf8
+        if !members.elementsEqual("{}".utf8) {
+            text[text.count - 1] = UInt8(ascii: ",")
+            text += members.dropFirst()
         }
+        document = String(decoding: text, as: UTF8.self)
+    }
+}
+
+extension JSONWriter {
+    fileprivate mutating func member(_ name: StaticString, orNull value: String?) {
+        if let value { member(name, value) } else { member(name, json: "null") }
     }
 }
 
@@ -62,21 +118,23 @@ extension FleetStore {
 
     /// Claims jobs for many requests in one transaction.
     ///
+    /// - Parameter deliveries: they are settled first, in the same round trip.
     /// - Returns: an answer for each; nil if it must be sent alone.
-    package func claim(together requests: [PullRequest], plugins: PullPlugins = PullPlugins()) async throws
-        -> [PullAnswer?]
-    {
+    package func claim(
+        together requests: [PullRequest], settling deliveries: [PulledDelivery] = [],
+        plugins: PullPlugins = PullPlugins()
+    ) async throws -> [PullAnswer?] {
         var workers: Set<Int64> = []
         let isFirst = requests.map { workers.insert($0.caller.owner.worker).inserted }
         let distinct = zip(requests, isFirst).filter(\.1).map(\.0)
-        var answers = try await claim(distinct, plugins, .shared)[...]
+        var answers = try await claim(distinct, plugins, .shared(settling: deliveries))[...]
         return isFirst.map { $0 ? answers.removeFirst() : nil }
     }
 
     private enum ClaimWay {
         case alone
         /// For several requests, so it waits only a moment for a lock.
-        case shared
+        case shared(settling: [PulledDelivery])
         /// See `gaia.claim_singly`.
         case singly
     }
@@ -85,43 +143,62 @@ extension FleetStore {
         -> [PullAnswer?]
     {
         let callers = requests.map(\.caller)
-        let claim = SQL.pullClaim(
+        var claim: PostgresQuery<[ClaimRow]> = SQL.pullClaim(
             principals: callers.map(\.credential.hash), scopes: callers.map(\.credential.scopeLines),
             workers: callers.map(\.owner.worker), epochs: callers.map(\.owner.epoch), requests: requests.map(\.id),
             polls: requests.map(\.poll), jobsMax: requests.map(\.jobsMax), choosers: plugins.chooserSettings)
-        let rows: [SQL.PullClaimRow]
-        var refused: (job: JobIdentity, error: String)?
+        var refusal = PostgresQuery<[String]>.skipped([])
         switch way {
-        case .alone: rows = try await refusable(claim)
-        case .shared: rows = try await refusable(claim.after(SQL.pullShared()))
-        case .singly:
-            let (claimed, parts) = try await refusable(claim.after(SQL.pullSingly()).and(SQL.pullRefused()))
-            if parts.count == 3 { refused = (JobIdentity(subsystem: parts[0], key: parts[1]), parts[2]) }
-            rows = claimed
+        case .alone: break
+        case .shared(let deliveries):
+            claim = claim.after(SQL.pullShared())
+            if !deliveries.isEmpty { claim = Self.settling(deliveries, isShared: true).commit(then: claim).map(\.1) }
+        case .singly: (claim, refusal) = (claim.after(SQL.pullSingly()), SQL.pullRefused())
         }
-        let served = Set(rows.filter(\.hasJobs).map(\.worker))
-        var answers: [Int64: PullAnswer] = [:]
-        for row in rows {
-            answers[row.worker] = PullAnswer(poll: row.poll, status: row.status, jobs: [], refused: refused)
+        let (parts, answers) = try await refusable(Self.answering(requests, plugins, after: claim.and(refusal)))
+        guard parts.count == 3 else { return answers }
+        return answers.map { answer in
+            var answer = answer
+            answer?.refused = (JobIdentity(subsystem: parts[0], key: parts[1]), parts[2])
+            return answer
         }
-        // In a second transaction, so that a process that stops reading a large answer does not keep the backlog locked.
-        let lucky = requests.filter { served.contains($0.caller.owner.worker) }
-        for (request, jobs) in zip(lucky, try await claimedJobs(lucky.map { ($0.caller, $0.id) }, plugins)) {
-            answers[request.caller.owner.worker]?.jobs = jobs
-        }
-        return requests.map { answers[$0.caller.owner.worker] }
     }
 
-    /// The jobs of each request as JSON. Without a request, all jobs of the worker.
-    func claimedJobs(_ requests: [(caller: PullCaller, id: String?)], _ plugins: PullPlugins) async throws -> [[String]]
+    /// Commits a claim, and reads its jobs. That is a second transaction, so that a process that stops reading a large answer does not
+    /// keep the backlog locked.
+    ///
+    /// - Parameter requests: of different workers.
+    /// - Returns: the rest of the claim's answer, and an answer for each request that it has not refused.
+    static func answering<Rest>(
+        _ requests: [PullRequest], _ plugins: PullPlugins, after claim: PostgresQuery<([ClaimRow], Rest)>
+    ) -> PostgresQuery<(Rest, [PullAnswer?])> {
+        if requests.isEmpty { return claim.map { ($0.1, []) } }
+        return claim.commit(then: claimedJobs(requests.map { ($0.caller, $0.id) }, plugins)).map { claimed, jobs in
+            let rows = Dictionary(claimed.0.map { ($0.worker, $0) }) { first, _ in first }
+            let answers = zip(requests, jobs).map { request, jobs in
+                rows[request.caller.owner.worker].map {
+                    PullAnswer(
+                        poll: $0.poll, status: $0.status, jobs: jobs,
+                        worker: WaitingWorker(id: $0.worker, kind: $0.kind))
+                }
+            }
+            return (claimed.1, answers)
+        }
+    }
+
+    /// The jobs of each request. Without a request, all jobs of the worker.
+    static func claimedJobs(_ requests: [(caller: PullCaller, id: String?)], _ plugins: PullPlugins)
+        -> PostgresQuery<[[ClaimedJob]]>
     {
-        if requests.isEmpty { return [] }
-        return try await pool.execute(
-            SQL.pullJobs(
-                blankMembers: plugins.blankClaim,
-                workers: requests.map(\.caller.owner.worker), epochs: requests.map(\.caller.owner.epoch),
-                requests: requests.map(\.id),
-                readable: requests.map { $0.caller.credential.readable.joined(separator: " ") }))
+        SQL.pullJobs(
+            workers: requests.map(\.caller.owner.worker), epochs: requests.map(\.caller.owner.epoch),
+            requests: requests.map(\.id),
+            readable: requests.map { $0.caller.credential.readable.joined(separator: " ") }
+        ).map { rows in
+            var jobs = [[ClaimedJob]](repeating: [], count: requests.count)
+            for row in rows { jobs[Int(row.number) - 1].append(ClaimedJob(row, blankMembers: plugins.blankClaim)) }
+            return jobs
+        }
     }
 
     /// For each of these jobs: its type, if the worker that runs `job` must not get its output or its error message.
@@ -138,10 +215,13 @@ extension FleetStore {
 
     /// Chooses the waiting workers whose claim would probably succeed now: about one for each job.
     ///
-    /// - Parameter waiting: worker ids, the one that has waited longest first.
+    /// - Parameter waiting: the one that has waited longest comes first.
     /// - Returns: also how long until time alone lets more jobs start.
-    package func match(_ waiting: [Int64], atMost limit: Int) async throws -> (workers: [Int64], wait: Duration?) {
-        let rows = try await pool.execute(SQL.pullMatch(waiting: waiting, limit: limit))
+    package func match(_ waiting: [WaitingWorker], atMost limit: Int) async throws -> (
+        workers: [Int64], wait: Duration?
+    ) {
+        let rows = try await pool.execute(
+            SQL.pullMatch(waiting: waiting.map(\.id), kinds: waiting.map(\.kind), limit: limit))
         var chosen: [Int64] = []
         for row in rows {
             let fresh = row.workers.filter { !chosen.contains($0) }

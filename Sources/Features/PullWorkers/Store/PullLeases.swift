@@ -199,7 +199,8 @@ extension FleetStore {
             registration = registration.before(remembering).before(check)
         }
         let owner = try await refusable(registration)
-        return (owner, try await claimedJobs([(PullCaller(credential, owner: owner), nil)], plugins)[0])
+        let jobs = Self.claimedJobs([(PullCaller(credential, owner: owner), nil)], plugins)
+        return (owner, try await pool.execute(jobs)[0].map(\.document))
     }
 
     /// Renews a lease. That does not extend the worker's claims.

@@ -75,7 +75,10 @@ select bucket, since,
     case when capabilities = '{}' then 'no session is available'
         else format('no session has the capabilities %s', array_to_string(capabilities, ', ')) end as reason
 from gaia.task_heads() head
-where not exists (select from gaia.live_session where status <> 'draining' and capabilities @> head.capabilities);
+where case when capabilities = '{}' then not exists (select from gaia.live_session where status <> 'draining')
+    else not exists (
+        select from gaia.sessions_with(head.capabilities) able
+        where (select status <> 'draining' and capabilities @> head.capabilities from gaia.live_session where id = able.worker)) end;
 
 -- The key of a running task that overlaps with this one: it uses one of these paths, a directory above it, or something under it. The
 -- paths under 'a/' sort between 'a/' and 'a0'.

@@ -65,8 +65,8 @@ select usability.add_members(@classes, @learners, @assumes_consent);
 
 -- name: membersLock :many
 -- Locks and reads the members who have given consent. The caller has sorted them.
-select m.class as class_id, m.learner, m.name, m.lesson, m.item, m.history, m.state, m.since, m.score, m.reason, m.has_alert, m.ended_at,
-    m.cleared_at, c.threshold, c.working_since, m.threshold_raise,
+select m.row_id::text, m.class as class_id, m.learner, m.name, m.lesson, m.item, m.history, m.state, m.since, m.score, m.reason,
+    m.has_alert, m.ended_at, m.cleared_at, c.threshold, c.working_since, m.threshold_raise,
     -- usability.raise_alert checks the budget. This only keeps a learner who was refused from trying again with each event.
     case when m.state = 'struggling' and not m.has_alert then usability.alert_threshold(m.class) else 0 end as score_needed,
     case when m.state = 'struggling' and not m.has_alert then usability.alert_threshold(m.class, if_stuck => true) else 0 end
@@ -74,27 +74,26 @@ select m.class as class_id, m.learner, m.name, m.lesson, m.item, m.history, m.st
 from unnest(@classes::text[], @learners::text[]) as w (class, learner)
 -- With "offset 0", the planner cannot read a whole table that was small when it made the plan.
 cross join lateral (select * from usability.class where id = w.class offset 0) c
-cross join lateral (select * from usability.member where class = w.class and learner = w.learner for no key update) m
+cross join lateral (select ctid as row_id, * from usability.member where class = w.class and learner = w.learner for no key update) m
 where coalesce((select is_granted from usability.consent where learner_hash = gaia.text_hash(w.learner)), @assumes_consent);
 
 -- name: membersSave :count
 -- null: @names[], @lessons[], @items[], @reasons[]
--- Updates members that the caller has locked. As an upsert, it always uses the primary key.
+-- Updates members that the caller has locked, and has not changed since. @row_ids: from `SQL.membersLock`.
 -- @struggles: whether each learner struggles with the item.
 with saved as (
-    insert into usability.member (
-        class, learner, name, lesson, item, active_at, history, state, since, score, reason, has_alert, ended_at)
-    select * from unnest(
-        @classes::text[], @learners::text[], @names::text[], @lessons::text[], @items::text[], @active_at::timestamptz[],
-        @histories::bytea[], @states::text[], @since::timestamptz[], @scores::float8[], @reasons::text[], @has_alert::bool[],
-        @ended_at::timestamptz[])
-    on conflict (class, learner) do update
-    set name = excluded.name, lesson = excluded.lesson, item = excluded.item, active_at = excluded.active_at,
-        history = excluded.history, state = excluded.state, since = excluded.since, score = excluded.score,
-        reason = excluded.reason, has_alert = excluded.has_alert, ended_at = excluded.ended_at
+    update usability.member
+    set name = given.name, lesson = given.lesson, item = given.item, active_at = given.active_at, history = given.history,
+        state = given.state, since = given.since, score = given.score, reason = given.reason, has_alert = given.has_alert,
+        ended_at = given.ended_at
+    from unnest(
+            @row_ids::text[]::tid[], @names::text[], @lessons::text[], @items::text[], @active_at::timestamptz[], @histories::bytea[],
+            @states::text[], @since::timestamptz[], @scores::float8[], @reasons::text[], @has_alert::bool[], @ended_at::timestamptz[])
+        as given (row_id, name, lesson, item, active_at, history, state, since, score, reason, has_alert, ended_at)
+    where member.ctid = given.row_id
 )
 insert into usability.progress as p (class, lesson, item, learner, has_struggled)
-select * from unnest(@classes, @lessons, @items, @learners, @struggles::bool[]) as m (class, lesson, item, learner, struggles)
+select * from unnest(@classes::text[], @lessons, @items, @learners::text[], @struggles::bool[]) as m (class, lesson, item, learner, struggles)
 where struggles
 on conflict (class, lesson, item, learner) do update set has_struggled = true where not p.has_struggled;
 

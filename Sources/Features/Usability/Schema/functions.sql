@@ -521,3 +521,44 @@ begin
     order by 1, 2
     on conflict do nothing;
 end $$;
+
+-- Decides in which order waiting batches are stored, so that an alert need not wait for the events of others. The lanes of the backlog
+-- share the workers' slots, so a class that sends little goes next, however much the others have sent.
+--
+--   the batch                                its lane               its priority
+--   has the events of one class              class CLASS            0
+--   has the events of several classes        app APP                0
+--   has a request for help                   a second such lane     0
+--   has no event of the last five minutes    as in the first two    -1, because it tells little about who struggles now
+--
+-- A review comes last of all. It must not take learners for silent whose events still wait. A job keeps a subject or a priority of its own.
+create or replace function usability.choose_lane() returns trigger language plpgsql as $$
+declare
+    batch pg_catalog.jsonb;
+    lane pg_catalog.text;
+    is_recent boolean;
+begin
+    if new.type = 'usability.review.v1' then
+        new.priority := coalesce(nullif(new.priority, 0), -2);
+        return new;
+    end if;
+    begin
+        batch := (select payload from gaia.job where subsystem = new.subsystem and key = new.key);
+        lane := case
+            when jsonb_path_exists(batch, '$.events[*].class ? (@ != $first)', jsonb_build_object('first', batch #> '{events,0,class}'))
+            then 'app ' || (batch ->> 'app') else 'class ' || (batch #>> '{events,0,class}') end;
+        is_recent := exists (
+            select from jsonb_path_query(batch, '$.events[*].at') at where (at #>> '{}')::timestamptz > now() - interval '5 minutes');
+    exception when data_exception or program_limit_exceeded or statement_too_complex then
+        -- The batch has an invalid event. The worker rejects that event, and says why.
+        is_recent := true;
+    end;
+    if is_recent and batch @? '$.events[*] ? (@.kind == "help")' then
+        lane := lane || ', help';
+    end if;
+    new.subject := coalesce(nullif(new.subject, ''), left(lane, 120), '');
+    new.priority := coalesce(nullif(new.priority, 0), case when is_recent then 0 else -1 end);
+    return new;
+end $$;
+create or replace trigger usability_lane before insert on gaia.backlog
+for each row when (new.type in ('usability.record.v1', 'usability.review.v1')) execute function usability.choose_lane();

@@ -2,6 +2,9 @@
 --
 -- The order of locks: consent, members by class and learner, their events and progress, alerts.
 
+-- Batches wait in the backlog, so that one class can pass the batches of others: see usability.choose_lane.
+insert into gaia.subsystem (name, since, mode) values ('usability', null, 'fair') on conflict (name) do update set mode = 'fair';
+
 -- The first event of a class creates it.
 create table usability.class (
     -- A word of event topics, so it has no dots.
@@ -202,7 +205,7 @@ create index snapshot_age on usability.snapshot (at);
 create table usability.upkeep (
     is_only boolean primary key default true check (is_only),
     ticked_at timestamptz not null default 'epoch',
-    -- The last review job, and since when no worker has run one. It waits in the same queue as the events, so it shows their delay.
+    -- The last review job, and since when no worker has run one. It waits behind all events, so it shows their delay.
     review_key text,
     review_due_at timestamptz,
     pruned_at timestamptz not null default now()

@@ -84,54 +84,108 @@ begin
     return gaia.end_job(the_subsystem, the_key, case error ->> 'kind' when 'cancelled' then 'cancelled' else 'discarded' end, error);
 end $$;
 
+-- About how much a remote worker gets for a job. The 100 bytes are for the name, the kind and the state of a step.
+create or replace function gaia.claim_bytes(job gaia.job) returns bigint
+language sql immutable as $$ select octet_length(job.payload) + job.step_bytes + 100 * job.steps $$;
+
 -- Claims jobs for remote workers, which take them from the backlog. Each job whose backlog row is 'taken' is claimed for the epoch in that
 -- row. Returns the keys of the jobs that now run in those epochs, in the given order. Repeating the call changes nothing.
 -- The other jobs have ended, cannot start, or are locked. The caller must hand back or remove their backlog rows.
 -- - attempts_max: the default if neither the job nor its row in gaia.job_type has one.
 -- - repeatable: false if no job of the subsystem can be repeated.
+-- - bytes_max: if the jobs together have this gaia.claim_bytes or more, we claim none of them, and return null.
 create or replace function gaia.claim_taken(
-    the_subsystem text, keys text[], attempts_max integer default 10, repeatable boolean default true) returns text[]
+    the_subsystem text, keys text[], attempts_max integer default 10, repeatable boolean default true, bytes_max bigint default null)
+returns text[]
 language plpgsql as $$
 #variable_conflict use_column
 declare
-    lowest_token constant bigint := gaia.token_floor();
+    lowest_token constant bigint := (select token from gaia.current_floor);
+    -- Its arrays have one element for each job that we have locked.
+    locked record;
     running text[];
     postponed text[];
 begin
-    with taken as materialized (
-        select given.number, given.key, entry.worker, entry.epoch, entry.type, entry.must_run_alone
-        from unnest(keys) with ordinality as given (key, number), gaia.backlog_by_key(the_subsystem, given.key) entry
-        where entry.state = 'taken'
-    ), owners as materialized (
-        select distinct worker, epoch from taken
-    ), locked as materialized (
-        select taken.*, stored.*,
-            coalesce((select attempts_max from gaia.job_type where name = taken.type), claim_taken.attempts_max, 10) as attempts_max,
-            claim_taken.repeatable is not false
-                and (select repeatable from gaia.job_type where name = taken.type) is not false as repeatable
-        from taken, lateral (
-            select ctid as row_id, state = 'running' and worker = taken.worker and epoch = taken.epoch as is_own
-            from gaia.job
-            where subsystem = the_subsystem and key = taken.key
-              and (gaia.is_takeable(job) or state = 'running' and worker = taken.worker and epoch = taken.epoch)
-            for no key update skip locked) stored
-        where (taken.worker, taken.epoch) not in (select * from owners where not gaia.epoch_lives(owners.worker, owners.epoch))
+    select array_agg(given.key) as keys, array_agg(row_id) as row_ids, array_agg(entry.worker) as workers, array_agg(entry.epoch) as epochs,
+        array_agg(owner.release) as releases, array_agg(entry.must_run_alone) as are_alone,
+        array_agg(coalesce(declared.attempts_max, claim_taken.attempts_max, 10)) as attempts_max,
+        array_agg(claim_taken.repeatable is not false and declared.repeatable is not false) as are_repeatable, array_agg(way) as ways,
+        sum(bytes) as bytes
+    into locked
+    from unnest(keys) as given (key)
+    cross join gaia.backlog_by_key(the_subsystem, given.key) entry
+    cross join lateral (select release from gaia.worker where id = entry.worker and epoch = entry.epoch and state <> 'gone' offset 0) owner
+    cross join lateral (
+        select ctid as row_id, case when state = 'running' and worker = entry.worker and epoch = entry.epoch then 'own'
+            when state = 'queued' and steps = 0 and num_nonnulls(
+                    claimed_at, started_at, retried_at, not_before, deadline, deadline_at, expires_at, run, group_name) = 0
+                and not exists (select from gaia.cancellation_by_key(the_subsystem, given.key)) then 'plain'
+            else 'other' end as way, gaia.claim_bytes(job) as bytes
+        from gaia.job
+        where subsystem = the_subsystem and key = given.key
+          and (gaia.is_takeable(job) or state = 'running' and worker = entry.worker and epoch = entry.epoch)
+        for no key update skip locked) stored
+    left join lateral (select attempts_max, repeatable from gaia.job_type where name = entry.type offset 0) declared on true
+    where entry.state = 'taken';
+    if locked.bytes >= bytes_max then
+        return null;
+    end if;
+
+    -- Most claims are the first of a job that nothing can stop. For those, this writes the same as gaia.claim_of, at half the cost.
+    if 'plain' = any (locked.ways) then
+        update gaia.job
+        set state = 'running', attempt = attempt + 1, token = greatest(token + 1, lowest_token), worker = given.worker, epoch = given.epoch,
+            attempts_max = case job.attempts_max when 0 then given.attempts_max else job.attempts_max end, repeatable = given.repeatable,
+            claimed_at = now(), started_at = now(), aged_from = coalesce(aged_from, now()), message_seen_at = null,
+            queued_at = coalesce(queued_at, least(greatest(created_at, due_at), now())),
+            alone = given.alone, waits_for = null, release = given.release
+        from unnest(
+                locked.row_ids, locked.ways, locked.workers, locked.epochs, locked.releases, locked.are_alone, locked.attempts_max,
+                locked.are_repeatable)
+            as given (row_id, way, worker, epoch, release, alone, attempts_max, repeatable)
+        where job.ctid = given.row_id and way = 'plain';
+    end if;
+    if 'other' <> all (locked.ways) is not false then
+        return coalesce(locked.keys, '{}');
+    end if;
+    with given as materialized (
+        select * from unnest(
+                locked.keys, locked.row_ids, locked.ways, locked.workers, locked.epochs, locked.releases, locked.are_alone,
+                locked.attempts_max, locked.are_repeatable)
+            with ordinality as given (key, row_id, way, worker, epoch, release, alone, attempts_max, repeatable, number)
     ), claimed as (
         update gaia.job
         set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
             finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at, steps_doubted, undos_doubted) = (
-                select * from gaia.claim_of(
-                    job, locked.worker, locked.epoch, lowest_token, locked.attempts_max, locked.repeatable)),
-            alone = locked.must_run_alone, waits_for = null, release = (select release from gaia.worker where id = locked.worker)
-        from locked
-        where job.ctid = locked.row_id and not locked.is_own
-        returning locked.number, job.key, job.state
+                select * from gaia.claim_of(job, given.worker, given.epoch, lowest_token, given.attempts_max, given.repeatable)),
+            alone = given.alone, waits_for = null, release = given.release
+        from given
+        where job.ctid = given.row_id and way = 'other'
+        returning given.number, job.key, job.state
     )
     select array_agg(key order by number) filter (where state = 'running'), array_agg(key) filter (where state = 'queued')
     into running, postponed
-    from (select number, key, state from claimed union all select number, key, 'running' from locked where is_own) owned;
+    from (select number, key, state from claimed union all select number, key, 'running' from given where way <> 'other') owned;
     if postponed is not null then
         perform gaia.end_unclaimed(the_subsystem, key) from unnest(postponed) key;
     end if;
     return coalesce(running, '{}');
+end $$;
+
+-- Like `SQL.succeed`, for running jobs without steps that the caller has locked. It takes their ctids, and skips a null.
+create or replace function gaia.succeed_locked(row_ids tid[], outputs text[])
+returns table (
+    subsystem text, key text, type text, attempt integer, attempts_max integer, reply_to text, correlation_id text, subject text,
+    traceparent text, aged_from timestamptz, claimed_at timestamptz, finished_at timestamptz, wait_us bigint, has_dependents boolean)
+language plpgsql as $$
+#variable_conflict use_column
+begin
+    return query
+    update gaia.job
+    set state = 'succeeded', output = given.output, finished_at = now()
+    from unnest(row_ids, outputs) as given (row_id, output)
+    where job.ctid = given.row_id
+    returning subsystem, key, type, attempt, attempts_max, reply_to::text, correlation_id::text, subject::text, traceparent::text,
+        aged_from, claimed_at, finished_at, gaia.first_wait(created_at, queued_at, started_at, claimed_at),
+        case when exists (select from gaia.dependencies_on(subsystem || '/' || key)) then gaia.wake_dependents(subsystem, key) end;
 end $$;
