@@ -198,7 +198,7 @@ let featureTargets: [Target] = [
         "MemoryTests", ["MemoryFeature", "WebTestKit", metricsTestKit], exclude: ["Resources"]),
 
     features.library(
-        "UsabilityFeature", feature + ["SystemThreads", metrics], hasTexts: true, isTestable: true),
+        "UsabilityFeature", feature + [metrics], hasTexts: true, isTestable: true),
     features.tests(
         "UsabilityTests", ["UsabilityFeature", "FleetChaos", "WebTestKit"]),
 ]

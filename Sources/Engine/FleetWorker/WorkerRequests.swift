@@ -184,7 +184,7 @@ extension Worker {
                 logger.notice(
                     "\(result.state.rawValue): \(arrival.identity), without being run; gaia job show says why",
                     metadata: .job(arrival.identity, traceparent: arrival.job.traceparent))
-            case .claimed, .again, .fenced, .unreadable, .needsFairMode, .expiresInDelay: break
+            case .claimed, .again, .fenced, .unreadable, .needsFairMode, .expiresInDelay, .unknownType: break
             }
         }
     }

@@ -339,7 +339,9 @@ package struct JobExplainer: Sendable {
         if let at = record.queuedAt, at < record.createdAt {
             add("published\(producer)", at: at)
         } else if record.lacksPublishTime {
-            add("received; it was published\(producer) without a usable timestamp", at: record.createdAt)
+            add(
+                "received; its message\(producer.isEmpty ? "" : ", sent\(producer),") does not say when it was published",
+                at: record.createdAt)
         } else {
             add("created\(producer)", at: record.createdAt)
         }

@@ -45,6 +45,23 @@ struct PullTests {
         }
     }
 
+    @Test("A message with a type that no worker has registered is rejected, and does not use up its key")
+    func misspeltType() async throws {
+        try await PullFleet.use { pull in
+            let worker = try await pull.register("w", #", "types": [{"name": "demo.greet.v1"}]"#)
+            let replies = pull.fleet.mailbox.replyQueue
+            try await pull.fleet.enqueue([
+                Job(
+                    type: "demo.gret.v1", key: "k", payload: Array("{}".utf8), replyTo: replies,
+                    correlationID: "misspelt")
+            ])
+            let reply = try await pull.fleet.mailbox.reply("misspelt")
+            #expect(reply.outcome == "rejected" && reply.document["data"]?["error"]?["code"]?.string == "unknown-type")
+            try await pull.enqueue("k")
+            #expect(try await worker.claim()["type"]?.string == "demo.greet.v1")
+        }
+    }
+
     @Test("Failures, snoozes and cancellations have the same effects and events as in a Swift handler")
     func outcomes() async throws {
         try await PullFleet.use { pull in

@@ -3,6 +3,7 @@ import FleetStack
 import FleetStore
 import FleetTestKit
 import PostgresClient
+import Synchronization
 import TestSupport
 import Testing
 
@@ -56,12 +57,21 @@ struct AlertBacklogTests {
     @Test("A batch gets into the backlog whatever its events are, and keeps its own subject")
     func lanes() async throws {
         try await Ledger.with { ledger in
+            func many(_ json: String) -> String { repeatElement(json, count: 50_000).joined(separator: ",") }
             let cases = [
-                (#"{"app":"a","events":[{"class":"7b","at":"2001-01-01T00:00:00Z"}]}"#, nil, "class 7b,-1"),
+                (#"{"app":"a","events":[{"class":"7b","at":"2001-01-01T00:00:00Z"}]}"#, nil, "class 7b,-2"),
                 (#"{"app":"a","events":[{"class":"7b","at":"noon"}]}"#, "mina", "mina,0"),
                 (#"{"app":"a","events":[{"class":"7b","at":"noon"},{"class":"7c"}]}"#, nil, "app a,0"),
-                (#"{"app":"a","events":[{"class":"\u0000"}]}"#, nil, ",0"),
-                (#"{"app":"a","events":[7]}"#, nil, ",-1"),
+                (
+                    #"{"app":"a","events":[{"answer":"\u0000","at":"now","class":7,"kind":"help"}]}"#, nil,
+                    "class 7, help,0"
+                ),
+                (#"{"app":"a","events":[7]}"#, nil, ",-2"),
+                // A comparison of JSON values would take minutes for these, and gigabytes.
+                (
+                    #"{"app":"a","events":[{"at":[\(many("1e131071"))],"class":[\(many("1"))]},{"class":"7b"}]}"#, nil,
+                    "app a,0"
+                ),
             ]
             let (worker, school) = (try await ledger.worker(), TestSchool(store: UsabilityStore(pool: ledger.pool)))
             for (number, (payload, subject, lane)) in cases.enumerated() {
@@ -75,26 +85,45 @@ struct AlertBacklogTests {
         }
     }
 
-    @Test("While two large batches of a class are stored, its third waits, and that of another class does not")
+    @Test("While two batches of a lane are stored, its third gives its slot back, and those of other lanes go on")
     func turns() async throws {
         try await TestSchool.use { school in
-            let turns = BatchTurns()
-            func batch(_ classID: String) -> RecordParameters {
-                RecordParameters(app: "test", events: school.events(.attempt, "ada", times: 30, in: classID))
+            let turns = BatchTurns(patience: .milliseconds(1))
+            func batch(_ classes: String..., app: String = "a", _ kind: LearnerEvent.Kind = .attempt)
+                -> RecordParameters
+            {
+                RecordParameters(app: app, events: classes.flatMap { school.events(kind, "ada", in: $0) })
             }
-            let (same, other) = (batch("7b"), batch("7c"))
-            try await turns.take(for: same) {
-                try await turns.take(for: same) {
-                    try await turns.take(for: other) {}
-                    // A cancelled task gets a free turn, but does not wait for one.
-                    let third = Task {
-                        withUnsafeCurrentTask { $0?.cancel() }
-                        try await turns.take(for: same) {}
+            let mixed = batch("7b", "7c")
+            let others = [batch("7b"), batch("7b", "7c", app: "b"), batch("7b", "7c", .help)]
+            try await turns.take(for: mixed) {
+                try await turns.take(for: mixed) {
+                    for other in others { try await turns.take(for: other) {} }
+                    await #expect(throws: JobSnooze.self) { try await turns.take(for: mixed) {} }
+                }
+                try await turns.take(for: mixed) {}
+            }
+        }
+    }
+
+    @Test("Each waiting batch gets a turn, and never more than two at once")
+    func manyTurns() async throws {
+        let (turns, batch) = (BatchTurns(patience: noTimeLimit), RecordParameters(app: "a", events: []))
+        let storing = Mutex(0)
+        try await withThrowingTaskGroup(of: Int.self) { group in
+            for _ in 0..<100 {
+                group.addTask {
+                    try await turns.take(for: batch) {
+                        storing.withLock { $0 += 1 }
+                        await Task.yield()
+                        return storing.withLock {
+                            $0 -= 1
+                            return $0 + 1
+                        }
                     }
-                    await #expect(throws: CancellationError.self) { try await third.value }
                 }
             }
-            try await turns.take(for: same) {}
+            for try await atOnce in group { #expect(atOnce <= 2) }
         }
     }
 }

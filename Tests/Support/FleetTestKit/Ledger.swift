@@ -143,6 +143,7 @@ extension ClaimAnswer {
         case .fenced: "fenced"
         case .needsFairMode: "needs fair mode"
         case .expiresInDelay: "expires in delay"
+        case .unknownType: "unknown type"
         case .unreadable: "unreadable"
         }
     }

@@ -88,7 +88,12 @@ extension FleetStore {
             var answers = [JobIdentity: ClaimAnswer](minimumCapacity: requests.count)
             for row in rows {
                 answers[row.identity] =
-                    row.refusal == nil ? .parked : row.refusal == "mode" ? .needsFairMode : .expiresInDelay
+                    switch row.refusal {
+                    case nil: .parked
+                    case "mode": .needsFairMode
+                    case "type": .unknownType
+                    default: .expiresInDelay
+                    }
             }
             let others = requests.filter { answers[$0.job.identity] == nil }
             for (request, answer) in zip(others, try await classifyByPayloadText(others, by: owner)) {

@@ -5,10 +5,12 @@
 -- null: @runs[], @groups[], @debounces_ms[], @debounces_max_ms[], @delays_ms[], @expires_ats[], @headers[], refusal
 -- Stores delivered jobs, and locks those that are stored already. Returns the jobs that are new or can start, and those that we refuse.
 -- We refuse a new job that would expire during its delay, or that has a priority or group in a subsystem whose mode is not 'fair'.
+-- We also refuse one whose type the remote workers of its subsystem have not registered, as every other way of enqueueing does.
 with arrived as materialized (
     select given.*, not_before, case
-        when priority = 0 and group_name is null and not_before is null
+        when priority = 0 and group_name is null and not_before is null and type <> all (unserved.types)
             or exists (select from gaia.job_by_key(given.subsystem, given.key)) then null
+        when type = any (unserved.types) then 'type'
         when not_before >= expires_at then 'expiry'
         when (priority <> 0 or group_name is not null) and not gaia.is_fair(subsystem) then 'mode' end as refusal
     from unnest(
@@ -19,6 +21,12 @@ with arrived as materialized (
     ) as given (subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, repeatable, backoff,
         published_at, deadline_ms, run, priority, group_name, group_skips, debounce_ms, debounce_max_ms, delay_ms, expires_at, headers)
     cross join lateral (select now() + gaia.from_ms(delay_ms) as not_before) delayed
+    cross join (
+        select array(
+            select type from (select distinct unnest(@types) as type offset 0) sent
+            where case when (select is_remote and chooser is null from gaia.subsystem where name = split_part(type, '.', 1))
+                then not gaia.takes(type) end) as types
+        offset 0) unserved
 ), inserted as (
     select subsystem, key from gaia.insert_jobs((
         select array_agg(gaia.new_job(

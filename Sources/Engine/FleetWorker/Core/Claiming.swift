@@ -170,6 +170,11 @@ extension WorkerCore {
                 let source = ". A priority can also come from the AMQP property 'priority'; for none, set it to 0"
                 refuse(arrival, .malformed, arrival.job.modeRefusal + (arrival.job.priority == 0 ? "" : source))
             case .expiresInDelay: refuse(arrival, .malformed, JobExpiry.delayRefusal)
+            case .unknownType:
+                refuse(
+                    arrival, .unknownType,
+                    "no pull worker has registered the type '\(arrival.job.type)'; correct its name, or start a worker that has it "
+                        + "and send the job again")
             case .unreadable(let reason):
                 refuse(arrival, .malformed, "the job's row in the ledger cannot be read: \(reason)")
             case .again: again.append(arrival)

@@ -522,6 +522,17 @@ begin
     on conflict do nothing;
 end $$;
 
+-- The beginning of the JSON value with which a text starts, without quotes. It stops at a comma or a brace.
+create or replace function usability.leading_value(rest text) returns text language sql immutable
+return btrim(split_part(split_part(left(rest, 104), ',', 1), '}', 1), ' "');
+
+-- The same for each member with this name, anywhere in a payload. We search the text, because that takes a time in proportion to its
+-- length whatever it contains, and because jsonb refuses "\u0000".
+create or replace function usability.members_named(payload text, name text) returns setof text language sql immutable as $$
+    select usability.leading_value(part) from string_to_table(payload, '"' || name || '":') with ordinality as parts (part, number)
+    where number > 1
+$$;
+
 -- Decides in which order waiting batches are stored, so that an alert need not wait for the events of others. The lanes of the backlog
 -- share the workers' slots, so a class that sends little goes next, however much the others have sent.
 --
@@ -529,35 +540,37 @@ end $$;
 --   has the events of one class              class CLASS            0
 --   has the events of several classes        app APP                0
 --   has a request for help                   a second such lane     0
---   has no event of the last five minutes    as in the first two    -1, because it tells little about who struggles now
+--   has no event of the last five minutes    as in the first two    -2, because it tells little about who struggles now
 --
--- A review comes last of all. It must not take learners for silent whose events still wait. A job keeps a subject or a priority of its own.
+-- A review has the priority -1. It must not take learners for silent whose events still wait. A job keeps a subject or a priority of its
+-- own. This runs while the backlog is locked, and before a worker has checked the events. So it must be quick for any payload.
 create or replace function usability.choose_lane() returns trigger language plpgsql as $$
 declare
-    batch pg_catalog.jsonb;
+    batch pg_catalog.text;
+    first_class pg_catalog.text;
     lane pg_catalog.text;
     is_recent boolean;
 begin
     if new.type = 'usability.review.v1' then
-        new.priority := coalesce(nullif(new.priority, 0), -2);
+        new.priority := coalesce(nullif(new.priority, 0), -1);
         return new;
     end if;
+    -- The `||` decompresses a large payload once.
+    batch := (select payload || '' from gaia.job where subsystem = new.subsystem and key = new.key);
+    first_class := usability.leading_value(split_part(batch, '"class":', 2));
+    lane := case when exists (select from usability.members_named(batch, 'class') class where class <> first_class)
+        then 'app ' || usability.leading_value(split_part(batch, '"app":', 2)) else 'class ' || nullif(first_class, '') end;
     begin
-        batch := (select payload from gaia.job where subsystem = new.subsystem and key = new.key);
-        lane := case
-            when jsonb_path_exists(batch, '$.events[*].class ? (@ != $first)', jsonb_build_object('first', batch #> '{events,0,class}'))
-            then 'app ' || (batch ->> 'app') else 'class ' || (batch #>> '{events,0,class}') end;
-        is_recent := exists (
-            select from jsonb_path_query(batch, '$.events[*].at') at where (at #>> '{}')::timestamptz > now() - interval '5 minutes');
-    exception when data_exception or program_limit_exceeded or statement_too_complex then
-        -- The batch has an invalid event. The worker rejects that event, and says why.
+        is_recent := exists (select from usability.members_named(batch, 'at') at where at::timestamptz > now() - interval '5 minutes');
+    exception when data_exception then
+        -- The worker rejects that event, and says why.
         is_recent := true;
     end;
-    if is_recent and batch @? '$.events[*] ? (@.kind == "help")' then
+    if is_recent and batch ~ '"kind": ?"help"' then
         lane := lane || ', help';
     end if;
-    new.subject := coalesce(nullif(new.subject, ''), left(lane, 120), '');
-    new.priority := coalesce(nullif(new.priority, 0), case when is_recent then 0 else -1 end);
+    new.subject := coalesce(nullif(new.subject, ''), lane, '');
+    new.priority := coalesce(nullif(new.priority, 0), case when is_recent then 0 else -2 end);
     return new;
 end $$;
 create or replace trigger usability_lane before insert on gaia.backlog

@@ -205,7 +205,7 @@ create index snapshot_age on usability.snapshot (at);
 create table usability.upkeep (
     is_only boolean primary key default true check (is_only),
     ticked_at timestamptz not null default 'epoch',
-    -- The last review job, and since when no worker has run one. It waits behind all events, so it shows their delay.
+    -- The last review job, and since when no worker has run one. It waits behind all recent events, so it shows their delay.
     review_key text,
     review_due_at timestamptz,
     pruned_at timestamptz not null default now()

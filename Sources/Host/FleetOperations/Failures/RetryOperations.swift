@@ -197,7 +197,10 @@ package struct PlanJobRetry: FleetOperation {
             let cause = RetryAdvice.cause(line?.reason ?? record.state, other: step)
             plan.refusal = "\(record.identity) cannot be retried, because \(cause)"
         } else if changed != nil {
-            plan.notes = ["With a changed payload, only what was refused for good gets a new idempotency key."]
+            plan.notes = [
+                "If the job has never run, or it or a step has failed with a permanent error, that one gets a new idempotency key. "
+                    + "Otherwise the key stays, because the first request may have taken effect."
+            ]
         }
         return (record, changed, plan)
     }

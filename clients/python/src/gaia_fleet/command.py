@@ -67,7 +67,7 @@ def _add_worker_options(worker: argparse.ArgumentParser) -> None:
     add("--types", action="extend", type=lambda text: text.split(","), help="run only these, such as 'shop.pay.v1,mail.*'")
     add("--health-listen", type=health.address, metavar="[HOST:]PORT", help="answer /livez and /readyz here (host 127.0.0.1)")
     add("--reload", action="store_true", help="restart when a Python file under this directory changes, for development")
-    add("--name", default=f"python-{secrets.token_hex(4)}", help="a name that no other worker has (random)")
+    add("--name", default=f"python-{secrets.token_hex(4)}", help="unique; a restart under this name frees its jobs (random)")
     add("--release", help="your name for this version of the handlers")
 
 
