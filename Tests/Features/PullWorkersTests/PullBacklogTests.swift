@@ -147,8 +147,11 @@ struct PullBacklogTests {
         try await withSubsystem { pull in
             var entry = PullProfile.TypeEntry("test.work.v1")
             (entry.maxAttempts, entry.repeatable, entry.summary) = (2, false, "Works.")
-            let old = try await pull.worker("old") { [entry] in $0.types = [entry] }
             try await pull.offer(["new"], type: "test.work.v2")
+            let old = try await pull.worker("old") { [entry] in $0.types = [entry] }
+            #expect(
+                try await pull.offer(Job(type: "test.work.v2", key: "late", payload: Array("{}".utf8)))
+                    == "unknown type")
             #expect(try await pull.store.match([pull.waiting(old)], atMost: 9).workers == [])
             try await pull.offer(["a"])
             #expect(try await pull.keys(old) == ["a"])

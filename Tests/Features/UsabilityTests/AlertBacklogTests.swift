@@ -89,13 +89,13 @@ struct AlertBacklogTests {
     func turns() async throws {
         try await TestSchool.use { school in
             let turns = BatchTurns(patience: .milliseconds(1))
-            func batch(_ classes: String..., app: String = "a", _ kind: LearnerEvent.Kind = .attempt)
+            func batch(_ classes: String..., app: String = "a", kind: LearnerEvent.Kind = .attempt)
                 -> RecordParameters
             {
                 RecordParameters(app: app, events: classes.flatMap { school.events(kind, "ada", in: $0) })
             }
             let mixed = batch("7b", "7c")
-            let others = [batch("7b"), batch("7b", "7c", app: "b"), batch("7b", "7c", .help)]
+            let others = [batch("7b"), batch("7b", "7c", app: "b"), batch("7b", "7c", kind: .help)]
             try await turns.take(for: mixed) {
                 try await turns.take(for: mixed) {
                     for other in others { try await turns.take(for: other) {} }
@@ -112,7 +112,7 @@ struct AlertBacklogTests {
         let storing = Mutex(0)
         try await withThrowingTaskGroup(of: Int.self) { group in
             for _ in 0..<100 {
-                group.addTask {
+                group.addTask { @Sendable in
                     try await turns.take(for: batch) {
                         storing.withLock { $0 += 1 }
                         await Task.yield()

@@ -63,7 +63,7 @@ package enum ClaimAnswer: Sendable {
     case needsFairMode
     /// The job is new and would expire during its delay. It was not stored.
     case expiresInDelay
-    /// The job is new, and the pull workers of its subsystem have registered only other types. It was not stored.
+    /// The job is new, and the remote workers of its subsystem have registered only other types. It was not stored.
     case unknownType
     /// The job became free between two statements. Claim it again.
     case again

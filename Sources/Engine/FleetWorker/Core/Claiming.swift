@@ -173,7 +173,7 @@ extension WorkerCore {
             case .unknownType:
                 refuse(
                     arrival, .unknownType,
-                    "no pull worker has registered the type '\(arrival.job.type)'; correct its name, or start a worker that has it "
+                    "no worker has registered the type '\(arrival.job.type)'; correct its name, or start a worker that has it "
                         + "and send the job again")
             case .unreadable(let reason):
                 refuse(arrival, .malformed, "the job's row in the ledger cannot be read: \(reason)")
