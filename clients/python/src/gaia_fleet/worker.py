@@ -161,7 +161,7 @@ class Epoch:
                 if stops and drain_end == math.inf:
                     self.pool.drain()
                     drain_end = now + self.worker.drain_seconds
-                    log.info("draining: waiting for the running jobs (%d), at most %g s", self.pool.running, self.worker.drain_seconds)
+                    log.info("draining: %d running, waiting at most %g s", self.pool.running, self.worker.drain_seconds)
                 if self.pool.is_broken or len(stops) > 1 or now > drain_end + STOP_SECONDS:
                     self.abort("its fork server has died" if self.pool.is_broken else "it has not drained in time")
                 self.sweep(must_stop=not self.is_safe() or now >= drain_end)
