@@ -31,7 +31,7 @@ final class PullOutcomes: Sendable {
     private let merger = RequestMerger<PullExchange, Answer>()
     /// Until then the leader publishes the results, because the broker was slow.
     private let bypassedUntil = Mutex(ContinuousClock.now)
-    /// The publications whose results are published, until the ledger is told.
+    /// The ids of rows in `gaia.pull_publication` whose results are published, and that are not deleted yet.
     private let published = Mutex<[UUID]>([])
     /// The types that have their own metrics, by subsystem.
     private let counted = Mutex<[String: Set<JobType>]>([:])
@@ -39,7 +39,7 @@ final class PullOutcomes: Sendable {
     /// How long a request waits for the broker's confirms, and for how long later ones then do not try.
     private static let confirmWait: Duration = .seconds(1)
     private static let bypassTime: Duration = .seconds(5)
-    /// How often the ledger is told about publications. If this process dies, the leader publishes their results again.
+    /// How often those rows are deleted. If this process dies first, the leader publishes their results again.
     private static let notingInterval: Duration = .milliseconds(250)
     /// Producers can use any number of types. Further types of a subsystem are counted as `SUBSYSTEM.any.v1`.
     private static let countedTypesMax = 100

@@ -347,7 +347,7 @@ begin
 end $$;
 
 -- Like gaia.settle, for jobs that this transaction has made 'succeeded'. The caller must see to it that their results are published.
--- Most rows can simply be deleted, without a look at their jobs.
+-- Most rows can simply be deleted, without reading their jobs. `state || ''` keeps PostgreSQL from choosing an index by the state.
 create or replace function gaia.settle_succeeded(the_subsystem text, keys text[]) returns void
 language plpgsql as $$
 declare

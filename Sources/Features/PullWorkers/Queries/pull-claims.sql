@@ -46,7 +46,7 @@ delete from gaia.pull_publication
 where id = any (@publications::text[]::uuid[]) and (select set_config('synchronous_commit', 'off', true)) is not null;
 
 -- name: pullRecoverPublications :count
--- `gaia web` waits a second for the broker, and deletes its rows soon after. So it has given up on a row that is 5 seconds old.
+-- `gaia web` waits a second for the broker, and deletes its rows soon after. So after 5 seconds we assume that it has failed.
 -- While an old snapshot is open, deleted rows pile up. So most calls look only at the last minute. With @looks_everywhere, we also find
 -- the rows from a time without a leader, and from before the clock was set back.
 select gaia.recover_publications(earliest, latest)::text

@@ -533,7 +533,7 @@ create or replace function usability.members_named(payload text, name text) retu
     where number > 1
 $$;
 
--- Decides in which order waiting batches are stored, so that an alert need not wait for the events of others. The lanes of the backlog
+-- Decides in which order waiting batches are stored, so that an alert does not wait for other classes. The lanes of the backlog
 -- share the workers' slots, so a class that sends little goes next, however much the others have sent.
 --
 --   the batch                                its lane               its priority
