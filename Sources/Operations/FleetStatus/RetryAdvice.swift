@@ -101,6 +101,12 @@ package struct RetryAdvice: Sendable {
         }
         let retry = "\(shell: "gaia job retry \(job)")"
         guard let reason = stopped.objection else {
+            if stopped.code == "payload.invalid" || stopped.code == "task.invalid" {
+                return JobExplainer.joined([
+                    "A plain retry fails in the same way, unless a deploy has made the payload valid.",
+                    command("To run \(it) with a corrected payload: \(retry) --payload JSON"),
+                ])
+            }
             guard let run else { return command("To run \(it) again: \(retry)") }
             if let busy = run.busyJob { return "Fix the cause, and retry the run when \(busy) has ended." }
             return namesCommands

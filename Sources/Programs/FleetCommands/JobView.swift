@@ -35,8 +35,10 @@ package struct JobView {
         add("worker", members["worker"]?.plain)
         add("release", members["release"]?.plain)
         if let progress = members["progress"] {
+            // A pull worker's report without a fraction is stored as 0.
             let fraction = progress["fraction"].flatMap { Double($0.text) } ?? 0
-            add("progress", "\(Int(fraction * 100)) % \(progress["note"]?.plain ?? "")")
+            let parts = [fraction > 0 ? Format.percent(fraction) : nil, progress["note"]?.plain].compactMap(\.self)
+            add("progress", parts.isEmpty ? nil : parts.joined(separator: " "))
         }
         if self["crashes"] != "0" {
             add("crashes", "\(self["crashes"]) \(self["crashes"] == "1" ? "worker" : "workers") died while running it")
