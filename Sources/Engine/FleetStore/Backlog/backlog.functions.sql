@@ -410,7 +410,7 @@ begin
         select row_id, least(pass + seconds / weight, greatest(pass, clock.pass) + 600 / weight) as pass
         from used
         cross join lateral (
-            select ctid as row_id, * from gaia.lane
+            select ctid as row_id, priority, pass, charged_at, head, opens_at from gaia.lane
             where subject = used.subject and subsystem = clock.subsystem and generation = clock.generation
               and (priority = any (used.priorities) or opens_at = 'infinity')
             offset 0

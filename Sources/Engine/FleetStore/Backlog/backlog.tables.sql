@@ -44,7 +44,7 @@ create table gaia.backlog (
     epoch integer,
     request text,
     taken_at timestamptz,
-    -- A sequence number for each pick of a job. Unlike `taken_at`, it rises even if the clock is set back.
+    -- gaia.backlog_clock.picks when the job was taken. Unlike `taken_at`, it rises even if the clock is set back.
     take_number bigint,
     -- The roots that the job needs, sorted. If it writes to `data`, they are {data,data:rw}. We only learn them when a worker that lacks one
     -- has picked the job: see gaia.leave.
@@ -131,11 +131,13 @@ create table gaia.backlog_clock (
     -- The minimum for gaia.lane.pass, a subject's used slot time. We raise lower values to it, so an idle subject cannot save up time.
     pass double precision not null default 0,
     picked_at timestamptz,
+    -- How many picks have taken jobs.
+    picks bigint not null default 0,
     -- These three let index scans skip old row versions. `generation` is that of all current lanes. No taken job has a `take_number` below
-    -- `oldest_take`. After `picks_left` more picks, gaia.skip_old_versions raises `generation` and `oldest_take`.
+    -- `oldest_take`. When `picks` reaches `skip_at`, gaia.skip_old_versions raises `generation` and `oldest_take`.
     generation bigint not null default 0,
     oldest_take bigint not null default 0,
-    picks_left integer not null default 0,
+    skip_at bigint not null default 0,
     -- The highest fencing token of any job that has left its group. Later claims of jobs in groups get higher tokens.
     token bigint not null default 0,
     -- For gaia.sweep_backlog. `limits_hash` shows it whether a limit has changed. `swept_position` is the last blocked job that it checked.

@@ -58,17 +58,17 @@ begin
 end $$;
 
 -- Gives ready jobs to workers. The arrays have one element for each job. The caller has locked the backlog.
-create or replace function gaia.take(the_subsystem text, keys text[], workers bigint[], epochs integer[], requests text[]) returns void
+create or replace function gaia.take(clock gaia.backlog_clock, keys text[], workers bigint[], epochs integer[], requests text[])
+returns void
 language plpgsql as $$
 declare
     moment constant timestamptz := clock_timestamp();
-    number constant bigint := gaia.next_number('gaia.backlog_position');
 begin
     update gaia.backlog
-    set state = 'taken', taken_at = moment, take_number = number, is_replaceable = false, worker = given.worker, epoch = given.epoch,
+    set state = 'taken', taken_at = moment, take_number = clock.picks, is_replaceable = false, worker = given.worker, epoch = given.epoch,
         request = given.request
     from unnest(keys, workers, epochs, requests) as given (key, worker, epoch, request),
-        lateral (select ctid as row_id from gaia.backlog where key = given.key and subsystem = the_subsystem offset 0) entry
+        lateral (select ctid as row_id from gaia.backlog where key = given.key and subsystem = clock.subsystem offset 0) entry
     where backlog.ctid = entry.row_id;
 end $$;
 
@@ -316,44 +316,32 @@ begin
         where subject = any (subjects) and subsystem = clock.subsystem and generation = clock.generation;
         clock.generation := clock.generation + 1;
     end if;
-    clock.picks_left := 32 + cardinality(subjects);
+    clock.skip_at := clock.picks + 32 + cardinality(subjects);
     clock.oldest_take := (
         select coalesce(min(take_number), clock.oldest_take) from gaia.backlog
         where subsystem collate "C" = clock.subsystem and taken_at is not null and take_number >= clock.oldest_take);
     return clock;
 end $$;
 
--- Gives workers the next jobs of a subsystem. The arrays have one element for each request, so workers that run the same types can share a
--- call. We skip a request whose epoch has ended, or that is a repeat and already has jobs. Afterwards, each worker reads its jobs from
--- gaia.backlog by worker and request. If the subsystem has a chooser, pass only one request, because it chooses for one worker.
--- - types: the job types to pick, or null for all.
--- - lacks: the roots that the workers do not have.
--- - alone: true to pick only jobs that must run alone, false to pick only other jobs, or null for both. A chooser decides that itself.
--- - wait_ms: how long to wait before the next pick, unless a notification on 'gaia_backlog' comes first. Null: just wait for one.
-create or replace function gaia.pick(
-    the_subsystem text, types text[], workers bigint[], epochs integer[], requests text[], wanted integer[],
-    lacks text[] default '{}', alone boolean default null, out keys text[], out wait_ms bigint)
+-- Does the work of gaia.pick, for a caller that has called gaia.wake_backlog. Get a new `clock` from gaia.lock_backlog for each call.
+-- - opens_at: when a limit lets more jobs start, or now if jobs may be left. Null if no time is known.
+create or replace function gaia.pick_ready(
+    clock gaia.backlog_clock, types text[], workers bigint[], epochs integer[], requests text[], wanted integer[], lacks text[],
+    alone boolean, out keys text[], out opens_at timestamptz)
 language plpgsql as $$
 declare
-    clock gaia.backlog_clock;
-    has_limits boolean;
+    the_subsystem constant text := clock.subsystem;
+    has_limits constant boolean := gaia.has_limits(the_subsystem);
     is_fair boolean;
     the_chooser text;
     stop_at timestamptz;
     slots record;
     room integer;
-    opens_at timestamptz;
     open record;
     chosen record;
     taken integer := 0;
 begin
     keys := '{}';
-    wait_ms := gaia.backlog_wait_ms(the_subsystem);
-    if wait_ms is distinct from 0 then
-        return;
-    end if;
-    clock := gaia.wake_backlog(the_subsystem);
-    has_limits := gaia.has_limits(the_subsystem);
     select mode = 'fair', chooser into is_fair, the_chooser from gaia.subsystem where name = the_subsystem;
     -- Repeat each request once for each job that it wants, so that the arrays have one element for each free slot.
     select array_agg(worker) as workers, array_agg(epoch) as epochs, array_agg(request) as requests, count(*) as count into slots
@@ -394,7 +382,7 @@ begin
         -- gaia.charge can still lower that `pass`. We also raise `clock.pass` a little for each job. Otherwise a stream of new subjects
         -- would always have the lowest value, and the old subjects would wait for ever.
         clock.pass := greatest(clock.pass + cardinality(chosen.keys) * 0.0001, chosen.lowest_pass - 0.1);
-        perform gaia.take(the_subsystem, chosen.keys, slots.workers[taken + 1:], slots.epochs[taken + 1:], slots.requests[taken + 1:]);
+        perform gaia.take(clock, chosen.keys, slots.workers[taken + 1:], slots.epochs[taken + 1:], slots.requests[taken + 1:]);
         if has_limits then
             perform gaia.spend_limits(the_subsystem, chosen.keys);
         end if;
@@ -403,15 +391,37 @@ begin
         opens_at := now();
     end loop;
     if taken > 0 then
-        if clock.picks_left = 0 then
+        if clock.picks >= clock.skip_at then
             clock := gaia.skip_old_versions(clock);
         end if;
         -- `between` with a descending order finds the row's newest version without reading all its old versions in the index.
         update gaia.backlog_clock
         set pass = clock.pass, picked_at = clock_timestamp(), generation = clock.generation, oldest_take = clock.oldest_take,
-            picks_left = clock.picks_left - 1
+            picks = clock.picks + 1, skip_at = clock.skip_at
         where ctid = (
             select ctid from gaia.backlog_clock where subsystem between the_subsystem and the_subsystem order by subsystem desc limit 1);
     end if;
-    wait_ms := least(gaia.ms_until(opens_at), gaia.backlog_wait_ms(the_subsystem, false));
+end $$;
+
+-- Gives workers the next jobs of a subsystem. The arrays have one element for each request, so workers that run the same types can share a
+-- call. We skip a request whose epoch has ended, or that is a repeat and already has jobs. Afterwards, each worker reads its jobs from
+-- gaia.backlog by worker and request. If the subsystem has a chooser, pass only one request, because it chooses for one worker.
+-- - types: the job types to pick, or null for all.
+-- - lacks: the roots that the workers do not have.
+-- - alone: true to pick only jobs that must run alone, false to pick only other jobs, or null for both. A chooser decides that itself.
+-- - wait_ms: how long to wait before the next pick, unless a notification on 'gaia_backlog' comes first. Null: just wait for one.
+create or replace function gaia.pick(
+    the_subsystem text, types text[], workers bigint[], epochs integer[], requests text[], wanted integer[],
+    lacks text[] default '{}', alone boolean default null, out keys text[], out wait_ms bigint)
+language plpgsql as $$
+declare
+    picked record;
+begin
+    keys := '{}';
+    wait_ms := gaia.backlog_wait_ms(the_subsystem);
+    if wait_ms = 0 then
+        picked := gaia.pick_ready(gaia.wake_backlog(the_subsystem), types, workers, epochs, requests, wanted, lacks, alone);
+        keys := picked.keys;
+        wait_ms := least(gaia.ms_until(picked.opens_at), gaia.backlog_wait_ms(the_subsystem, false));
+    end if;
 end $$;

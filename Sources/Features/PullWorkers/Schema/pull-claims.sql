@@ -1,8 +1,22 @@
 -- How pull workers get jobs from gaia.backlog, and give them back. One call serves the requests of many workers.
 
 -- The rows of the backlog that a claim request has picked. This is a lookup like those in lookups.functions.sql.
-create or replace function gaia.picked_for(the_worker bigint, the_request text) returns setof gaia.backlog
-language sql stable as $$ select * from gaia.backlog where worker = the_worker and request = the_request offset 0 $$;
+create or replace function gaia.picked_for(the_worker bigint, the_request text)
+returns table (subsystem text, key text, taken_at timestamptz, turn bigint)
+language sql stable as $$
+    select subsystem, key, taken_at, turn from gaia.backlog where worker = the_worker and request = the_request offset 0
+$$;
+
+-- Whether a claim request has got jobs that still run. Most requests are new, so we first make a lookup that is cheaper to start.
+create or replace function gaia.has_claims(the_worker bigint, the_epoch integer, the_request text) returns boolean
+language plpgsql stable as $$
+begin
+    perform from gaia.picked_for(the_worker, the_request) limit 1;
+    if not found then
+        return false;
+    end if;
+    return exists (select from gaia.pull_claims_of(the_worker, the_epoch) where request = the_request);
+end $$;
 
 -- A job that must run alone would never start while all workers are busy. So for each type with such a job, this reserves the worker of
 -- that type with the fewest jobs. A reserved worker gets no more jobs until it has none.
@@ -27,14 +41,15 @@ begin
 end $$;
 
 -- Picks the jobs of one subsystem for the requests that still have room. With `is_alone`, it picks the jobs that must run alone. Each of
--- those goes to a worker without jobs, which then gets no others.
+-- those goes to a worker without jobs, which then gets no others. The caller has called gaia.wake_backlog.
 create or replace function gaia.pick_pulled(
     the_subsystem text, has_chooser boolean, is_alone boolean, workers bigint[], epochs integer[], requests text[], wanted integer[],
     reserved bigint[]) returns void
 language plpgsql as $$
 begin
-    perform gaia.pick(
-        the_subsystem, types, array_agg(worker), array_agg(epoch), array_agg(request), array_agg(room), alone => is_alone)
+    perform gaia.pick_ready(
+        gaia.lock_backlog(the_subsystem), types, array_agg(worker), array_agg(epoch), array_agg(request), array_agg(room),
+        lacks => '{}', alone => is_alone)
     from (
         select given.*, live.types,
             case when is_alone then (jobs = 0)::integer else least(jobs_max - picked, live.slots - jobs)::integer end as room
@@ -164,17 +179,17 @@ declare
     -- The subsystems that may have a ready job. We lock them in the order of `offering` (by name), and pick in the order of `turns`.
     offering text[];
     turns text[];
+    first integer;
     built_in text[];
     reserved bigint[];
 begin
     -- The lock on its row allows one claim of a worker at a time.
-    perform from (select unnest(workers) as id order by 1) given,
-        lateral (select from gaia.pull_worker where worker = given.id for no key update) locked;
+    perform from gaia.pull_worker where worker = any (workers) order by worker for no key update;
     with allowed as materialized (
         -- If all subsystems of a worker were switched to Swift workers, it has nothing left to wait for.
         select given.*, served.names, case when served.names is null then 'draining' else live.status end as status,
             gaia.worker_kind(live.subsystems, live.types) as kind,
-            exists (select from gaia.pull_claims_of(given.worker, given.epoch) where request = given.request) as is_repeat
+            gaia.has_claims(given.worker, given.epoch, given.request) as is_repeat
         from unnest(principals, scopes, workers, epochs, requests, polls, wanted)
                 as given (principal, scope_lines, worker, epoch, request, poll, jobs_max),
             gaia.live_pull_worker_by_id(given.worker) live, lateral (
@@ -207,9 +222,8 @@ begin
             perform set_config('gaia.chooser_settings', choosers::text, true);
         end if;
         -- The subsystems of a worker take turns at being asked first.
-        turns := array(
-            select name from unnest(offering) with ordinality as given (name, number)
-            order by (number + begun.poll) % cardinality(offering));
+        first := begun.poll % cardinality(offering) + 1;
+        turns := offering[first:] || offering[:first - 1];
         -- All jobs that a round picks can have ended. The bound keeps the transaction short if thousands have.
         for round in 1..20 loop
             -- A chooser finds a worker for a job that must run alone by itself.

@@ -37,14 +37,20 @@ from gaia.live_pull_worker live,
 where status = 'ready' and held.jobs < slots and held.has_alone is not true;
 
 -- The jobs that pull workers run. A statement must name one worker, or read the claims of all.
+-- The subqueries name their columns, because PostgreSQL sets up each column of `select *` for every call, even if nobody reads it.
 create or replace view gaia.pull_claim as
-select entry.subsystem, entry.key, pull_worker.worker, entry.epoch, token, request, taken_at, entry.priority, turn, job.type, payload,
-    attempt, attempts_max, job.subject, job.group_name, traceparent, progress, claimed_at, deadline_at, run, steps, steps_started,
-    revisions, is_undoing, step_bytes, aged_from, headers, job.created_at
-from gaia.pull_worker,
-    lateral (select * from gaia.backlog where worker = pull_worker.worker offset 0) entry,
-    gaia.job_by_key(entry.subsystem, entry.key) job
-where job.state = 'running' and job.worker = entry.worker and job.epoch = entry.epoch;
+select subsystem, key, worker, epoch, token, request, taken_at, priority, turn, type, payload, attempt, attempts_max, subject, group_name,
+    traceparent, progress, claimed_at, deadline_at, run, steps, steps_started, revisions, is_undoing, step_bytes, aged_from, headers,
+    created_at
+from gaia.pull_worker, lateral (
+    select subsystem, key, epoch, request, taken_at, priority, turn from gaia.backlog where worker = pull_worker.worker offset 0
+) entry, lateral (
+    select token, type, payload, attempt, attempts_max, subject, group_name, traceparent, progress, claimed_at, deadline_at, run, steps,
+        steps_started, revisions, is_undoing, step_bytes, aged_from, headers, created_at
+    from gaia.job
+    where subsystem = entry.subsystem and key = entry.key and (state, worker, epoch) = ('running', pull_worker.worker, entry.epoch)
+    offset 0
+) job;
 
 -- The next three functions are lookups like those in lookups.functions.sql.
 create or replace function gaia.live_pull_worker_by_id(the_worker bigint) returns setof gaia.live_pull_worker

@@ -66,20 +66,14 @@ declare
 begin
     -- Backlogs must be locked in the order of their names. So we also lock those that a claim may need, and that come before one of ours.
     for part in
-        with own as materialized (select subsystem, keys from gaia.pull_publication where id = publication)
-        select * from own
-        union all
-        select distinct name, null::text[]
-        from unnest(workers) as given (id), lateral (select subsystems from gaia.worker where id = given.id offset 0) worker,
-            unnest(subsystems) name
-        where name < (select max(subsystem) from own)
-        order by 1
+        select subsystem, keys, array(
+            select served from gaia.worker, unnest(subsystems) served where id = any (workers) and served < subsystem) as earlier
+        from gaia.pull_publication where id = publication order by subsystem
     loop
-        if part.keys is null then
-            perform gaia.lock_backlog(part.subsystem);
-        else
-            perform gaia.settle_succeeded(part.subsystem, part.keys);
+        if part.earlier <> '{}' then
+            perform gaia.lock_backlog(name) from (select distinct unnest(part.earlier) as name order by 1) sorted;
         end if;
+        perform gaia.settle_succeeded(part.subsystem, part.keys);
     end loop;
 end $$;
 

@@ -113,13 +113,15 @@ begin
         sum(bytes) as bytes
     into locked
     from unnest(keys) as given (key)
-    cross join gaia.backlog_by_key(the_subsystem, given.key) entry
+    cross join lateral (
+        select state, worker, epoch, type, must_run_alone from gaia.backlog where subsystem = the_subsystem and key = given.key offset 0
+    ) entry
     cross join lateral (select release from gaia.worker where id = entry.worker and epoch = entry.epoch and state <> 'gone' offset 0) owner
     cross join lateral (
         select ctid as row_id, case when state = 'running' and worker = entry.worker and epoch = entry.epoch then 'own'
             when state = 'queued' and steps = 0 and num_nonnulls(
                     claimed_at, started_at, retried_at, not_before, deadline, deadline_at, expires_at, run, group_name) = 0
-                and not exists (select from gaia.cancellation_by_key(the_subsystem, given.key)) then 'plain'
+                and not exists (select from gaia.cancellation where subsystem = the_subsystem and key = given.key offset 0) then 'plain'
             else 'other' end as way, gaia.claim_bytes(job) as bytes
         from gaia.job
         where subsystem = the_subsystem and key = given.key
@@ -187,5 +189,7 @@ begin
     where job.ctid = given.row_id
     returning subsystem, key, type, attempt, attempts_max, reply_to::text, correlation_id::text, subject::text, traceparent::text,
         aged_from, claimed_at, finished_at, gaia.first_wait(created_at, queued_at, started_at, claimed_at),
-        case when exists (select from gaia.dependencies_on(subsystem || '/' || key)) then gaia.wake_dependents(subsystem, key) end;
+        case when exists (
+            select from gaia.dependency where upstream_subsystem || '/' || upstream_key = job.subsystem || '/' || job.key offset 0)
+            then gaia.wake_dependents(subsystem, key) end;
 end $$;
