@@ -59,7 +59,7 @@ class Model:
 
     def send(self, key: str, type: str, options: Options, version: int = 0, parent: Job | None = None) -> Job:
         """Adds a job. A repeat of its key changes nothing."""
-        self._check(key, options)
+        self.check(key, options)
         if key in self.jobs:
             return self.jobs[key]
         job = self.jobs[key] = Job(key, type, options, version, self._next_place())
@@ -80,7 +80,7 @@ class Model:
             self._end(job, "cancelled")
         return job
 
-    def _check(self, key: str, options: Options) -> None:
+    def check(self, key: str, options: Options) -> None:
         """Rule 10: what the fleet cannot do, it refuses when the job is sent."""
         if options.debounce and (options.run or options.after):
             raise Refused("a debounced job stands alone")

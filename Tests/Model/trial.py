@@ -12,7 +12,7 @@ from rig import until
 from comparing import MINUTE_MS, Mismatch, choose
 from handlers import Handlers, describe, describe_script
 from histories import JUMPS, Action, Instruction, Sketch
-from jobs import HOUR, STOPPED, WEEK, Job, Letter, Options, Undecided
+from jobs import HOUR, STOPPED, WEEK, Job, Letter, Options, Refused, Undecided
 from lane import Document
 from model import reach
 
@@ -69,6 +69,13 @@ class Trial(Handlers):
     def with_reply(self, document: Document) -> Document:
         return document | {"reply_to": f"results-{self.subsystem}", "correlation_id": f"{self.prefix}{len(self.log)}"}
 
+    def is_refused(self, key: str, options: Options) -> bool:
+        try:
+            self.model.check(key, options)
+        except Refused:
+            return True
+        return False
+
     def send(self, action: Action) -> None:
         model, late, shared = self.model, f"{self.prefix}late", f"{self.prefix}shared"
         if len(model.jobs) >= JOBS_MAX:
@@ -89,9 +96,7 @@ class Trial(Handlers):
         if key == shared or (is_paused and (is_doomed or options.delay or options.expiry)):
             way = "sql"
         # A message has no `after`, and is refused only later.
-        if way == "amqp" and (
-            options.after or (options.debounce and options.run) or (not model.is_fair and (options.priority or options.group))
-        ):
+        if way == "amqp" and (options.after or self.is_refused(key, options)):
             way = "http"
         if way == "amqp" and document.pop("expires_in_ms", None):
             document["expires_at"] = (datetime.now(UTC) + timedelta(minutes=options.expiry or 0)).isoformat()
