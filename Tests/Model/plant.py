@@ -32,7 +32,7 @@ from steering import rehearse, short_run
 SURVIVORS = Path(__file__).with_name("survivors.txt")
 SWIFT_SUITES = (
     r"FleetStoreTests\.\w*(?:Step|Undo|Wind|Branch|Deploy|Signal|Call|Cancel|Child|Correct|Key|Run|Retry|Depend|Cleanup|"
-    r"Deadline|Deferred|Discarded|Expiry|Bulk|Operator)\w*"
+    r"Deadline|Deferred|Discarded|Expiry|Bulk|Operator|Reschedule)\w*"
 )
 
 

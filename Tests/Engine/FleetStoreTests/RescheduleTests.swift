@@ -54,8 +54,10 @@ struct RescheduleTests {
             try await add(ledger, "cancelled", delay: .seconds(600))
             _ = try await ledger.store.cancel(Ledger.identity("cancelled"), reason: "no")
             _ = try await ledger.own("running", by: try await ledger.worker())
+            try await ledger.pool.script("select fixture.add_job('queued', 'queued', finished_at => null)")
             let reasons = [
-                ("due", "it is due"), ("expiring", "it expires"), ("cancelled", "gaia job retry"),
+                ("due", "it is due"), ("queued", "it is due"), ("expiring", "it expires"),
+                ("cancelled", "gaia job retry"),
                 ("running", "it is running"),
             ]
             for (key, words) in reasons { #expect(try await refusal(ledger, key).contains(words), "\(key)") }

@@ -40,6 +40,31 @@ struct StepBoundaryTests {
         }
     }
 
+    @Test("A step that has begun can store its error beyond the job's size limit, but not beyond twice that")
+    func errorsAreBounded() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("k")
+            try await f.start("k")
+            for name in ["a", "b"] { try await f.write("k", "start", name, "started", "1") }
+            try await f.script("select fixture.set_step_usage(new_bytes => \(StepLimit.totalBytes))")
+            try await f.fail("k", "a", "permanent", "failed")
+            try await f.script("select fixture.set_step_usage(new_bytes => \(2 * StepLimit.totalBytes))")
+            try await f.fail("k", "b", "permanent", "invalid")
+        }
+    }
+
+    @Test("A sleep needs a duration or a time, within ten years")
+    func sleepNeedsTime() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("k")
+            try await f.start("k")
+            for time in ["null", "'99999999999999'"] {
+                let writing = "gaia.write_step('test', key, token, 'sleep', 'nap', \(time), null, false, null) written"
+                try await f.expect("select written.answer from gaia.job, \(writing)", is: ["invalid"])
+            }
+        }
+    }
+
     @Test("A retry first locks the cancelled jobs that depend on its job, and no others")
     func locksOfRetry() async throws {
         try await Family.with { (f: Family) async throws -> Void in
