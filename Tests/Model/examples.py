@@ -113,6 +113,9 @@ EXAMPLES = {
         *[Action("tick", sketch=Sketch(script=(Instruction("once"),))), work("own"), Action("tick")],
         *[RETRY_RUN, Action("retry"), Action("resolve")],
     ],
+    "no step of a tick is resolved beside the next one": [
+        *[Action("tick", sketch=Sketch(script=(Instruction("once"),))), work("own"), Action("tick"), EXPLAIN],
+    ],
     "a second caller revives a child that was stopping": [
         *[send(SHARE, run="r"), send(SHARE, run="s"), work(), Action("work", 1, fates=("block",)), Action("cancel-run")],
         *[work(), work("transient")],

@@ -67,7 +67,18 @@ package struct RetryAdvice: Sendable {
     /// - Parameter it: what to call the job.
     package func text(for job: JobIdentity, as it: String = "it") async throws -> String {
         guard let stopped = try await store.stoppedJob(job) else { return "" }
-        if let obstacle = StepObstacle(stopped) { return try await text(about: obstacle, of: job) }
+        let obstacle = StepObstacle(stopped)
+        // A decision about a step lets the job go on, so gaia.resolve refuses it for as long as a retry is refused.
+        if let other = stopped.overlappingJob, stopped.isIndeterminate, !stopped.isWindingDown,
+            obstacle != nil || !stopped.startedSteps.isEmpty
+        {
+            return JobExplainer.joined([
+                "You cannot decide about its step yet, because \(Self.cause("overlap", other: other)).",
+                "Look again when that tick has ended. If the ticks leave no gap, pause the schedule first.",
+                command("See: \(shell: "gaia job explain \(other)")"),
+            ])
+        }
+        if let obstacle { return try await text(about: obstacle, of: job) }
         if stopped.isIndeterminate { return try await decision(about: job, stopped, as: it) }
         let retry = try await retryText(for: job, stopped, as: it)
         guard stopped.undoesIfGivenUp else { return retry }

@@ -40,6 +40,8 @@ package struct StoppedJob: Sendable {
     package let laterSteps: [String]
     /// The step whose signal the handler could not decode, if the job was discarded for that reason.
     package let undecodableSignal: String?
+    /// A job of another tick of its schedule that has not ended, if the ticks must not overlap.
+    package let overlappingJob: String?
 }
 
 extension FleetStore {

@@ -28,7 +28,7 @@ order by array_position(array['repeat', 'run', 'keep', 'leave'], action), 3, 2;
 
 -- name: stoppedJob :optional
 -- returns: StoppedJob
--- null: objection, other, code, step, undecodable_signal
+-- null: objection, other, code, step, undecodable_signal, overlapping_job
 -- Returns what we need to advise an operator about a job that ended without success: what prevents a retry, and its unfinished steps.
 select state = 'indeterminate' as is_indeterminate, objection.reason as objection, objection.other,
     array(select name from gaia.steps_of(job.subsystem, job.key) step where step.state = 'started' order by number) as started_steps,
@@ -37,7 +37,7 @@ select state = 'indeterminate' as is_indeterminate, objection.reason as objectio
     state = 'discarded' and not is_dropped and gaia.needs_undo(job) as undoes_if_given_up,
     array(select later.name from gaia.step_by_name(job.subsystem, job.key, objection.other) failed, gaia.followers(failed) later
         where objection.reason = 'handled' order by later.began limit 1000) as later_steps,
-    (select name from gaia.undecodable_signal(job)) as undecodable_signal
+    (select name from gaia.undecodable_signal(job)) as undecodable_signal, gaia.overlapping_job(run) as overlapping_job
 from gaia.job, gaia.retry_objection(job, false) objection, gaia.last_error(job.errors) error
 where subsystem = @subsystem and key = @key and state in ('discarded', 'cancelled', 'indeterminate');
 
