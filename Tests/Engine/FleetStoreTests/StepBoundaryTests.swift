@@ -65,6 +65,21 @@ struct StepBoundaryTests {
         }
     }
 
+    @Test(
+        "An indeterminate caller that does not wind down still wants its failed child, because a retry would call it again"
+    )
+    func childOfIndeterminateCaller() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("k")
+            try await f.wait("k", for: "c")
+            try await f.run("c", "discarded")
+            try await f.start("k")
+            try await f.throwError("k", "indeterminate", "half-done")
+            try await f.state("k", "indeterminate half-done")
+            try await f.answer("select gaia.is_wanted(job, true) from gaia.job where key = 'c'", "true")
+        }
+    }
+
     @Test("A retry first locks the cancelled jobs that depend on its job, and no others")
     func locksOfRetry() async throws {
         try await Family.with { (f: Family) async throws -> Void in
