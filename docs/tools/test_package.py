@@ -132,3 +132,10 @@ def test_the_tests_of_handlers_need_no_c_library(user: User) -> None:
     ours = {"DurationText", "JSONText", "FleetJobs", "GAIAFleetJobs", "GAIAFleetTesting"}
     assert {name for name in user.compiled() if not name.startswith("Orders")} == ours | {"Logging"}
     assert not list(user.folder.glob(".build/debug/*.build/**/*.c.o"))
+
+
+def test_a_dependent_package_reuses_the_modules_of_this_one() -> None:
+    """`./gaia test docs` builds the program, and then the README's worker. See `swift_build` in `./gaia`."""
+    programs = Path(os.environ["GAIA_TEST_BINARY"]).parent
+    compiled = programs / "DurationText.build/DurationText.swift.o"
+    assert compiled.stat().st_mtime < (programs / "gaia").stat().st_mtime, "the module was compiled again after `gaia` was linked"
