@@ -145,6 +145,9 @@ EXAMPLES = {
         *[send(Instruction("sleep-until")), work(), Action("pass-time"), Action("cancel"), Action("retry")],
         *[work(), Action("pass-time")],
     ],
+    "a sleep that was ended early stays over after a retry": [
+        *[send(Instruction("sleep")), work(), Action("run-now"), Action("cancel"), Action("retry"), work()],
+    ],
     "a schedule with a priority keeps the mode fair": [TICK, Action("mode")],
     "retention keeps a run whole": [
         *[send(SIGNAL, run="r"), send(type="brief", run="r", after="success"), work()],

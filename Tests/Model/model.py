@@ -259,7 +259,9 @@ class Model:
                 return "step.invalid"
             step = self._begin(job, name, kind, has_undo=False)
             # A sleep that a retry has reopened keeps its end, unless the handler names a time.
-            step.state, step.until = "waiting", (kind == "sleep" and not is_until and step.until) or (time and self.now + time)
+            if kind != "sleep" or is_until or step.until is None:
+                step.until = time and self.now + time
+            step.state = "waiting"
         return self._ask(job, name)
 
     def child_revision(self, job: Job, name: str, key: str) -> int:
