@@ -146,7 +146,7 @@ EXAMPLES = {
         *[work(), Action("pass-time")],
     ],
     "a sleep that was ended early stays over after a retry": [
-        *[send(Instruction("sleep")), work(), Action("run-now"), Action("cancel"), Action("retry"), work()],
+        *[send(Instruction("sleep-until")), work(), Action("run-now"), Action("cancel"), Action("retry"), work()],
     ],
     "a schedule with a priority keeps the mode fair": [TICK, Action("mode")],
     "retention keeps a run whole": [
