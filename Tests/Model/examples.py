@@ -145,6 +145,10 @@ EXAMPLES = {
         *[send(Instruction("sleep-until")), work(), Action("pass-time"), Action("cancel"), Action("retry")],
         *[work(), Action("pass-time")],
     ],
+    "a sleep for a duration keeps its end after a retry": [
+        *[send(Instruction("sleep")), work(), Action("pass-time"), Action("cancel"), Action("retry")],
+        *[work(), Action("pass-time")],
+    ],
     "a sleep that was ended early stays over after a retry": [
         *[send(Instruction("sleep-until")), work(), Action("run-now"), Action("cancel"), Action("retry"), work()],
     ],
