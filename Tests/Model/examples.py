@@ -159,6 +159,10 @@ EXAMPLES = {
     ],
     "no part of half a plan runs": [send(ENQUEUE, STEP, ENQUEUE, run="r"), work("permanent"), Action("cancel-run"), RETRY_RUN],
     "a long group keeps its order": [send(), Action("burst")],
+    "a retried undo waits for the job with which its group has gone on": [
+        *[send(CHARGE, SIGNAL, group="a", skips=True), work("ok"), Action("cancel"), work("permanent")],
+        *[send(group="a"), Action("retry"), work(), work()],
+    ],
     "a group waits for a handler that blocks": [send(group="a"), send(group="a"), work("block"), Action("cancel")],
     "a cycle of groups is reported": [send(call(group="b"), group="a"), send(call(group="a"), group="b"), work(), work()],
     "a cycle through a job from SQL is reported": [send(call(group="a")), send(way=1, group="a", after="success"), work()],

@@ -167,6 +167,8 @@ class Job:
     has_begun: bool = False
     """Since it was sent or retried."""
     has_ever_begun: bool = False
+    must_rejoin: bool = False
+    """Its group has gone on without it, so it waits for a job that has begun meanwhile."""
     ended_at: Moment = (0, 0)
 
     steps: dict[str, Step] = field(default_factory=dict)

@@ -886,6 +886,7 @@ class Model:
         job.awaited = [step for step in job.awaited if step.state != "again"]
 
     def _restart(self, job: Job) -> None:
+        job.must_rejoin = not self._is_in_line(job)
         job.state, job.code, job.attempt, job.aged_from, job.deadline_at = "waiting", None, 0, None, None
         job.was_interrupted = job.is_dropped = False
         if job.ending:
@@ -972,7 +973,7 @@ class Model:
     def _head(self, job: Job) -> Job:
         """Rule 6: a group runs one job at a time, in the order of sending."""
         line = [one for one in self.jobs.values() if self._is_in_line(one) and one.options.group == job.options.group]
-        return min(line, key=lambda one: (not one.has_begun, one.place), default=job)
+        return min(line, key=lambda one: (one.must_rejoin or not one.has_begun, one.place), default=job)
 
     def blocks_group(self, job: Job) -> bool:
         return job.has_ended and self._is_in_line(job)
@@ -1043,7 +1044,7 @@ class Model:
         for job in starting:
             job.state, job.attempt, job.is_parked, job.expires_at = "running", job.attempt + 1, False, None
             job.unreached = set(job.outstanding if job.ending else [name for name in job.steps if self._is_guarded(job, name)])
-            job.has_begun, job.has_ever_begun, job.can_be_replaced = True, True, False
+            job.has_begun, job.has_ever_begun, job.can_be_replaced, job.must_rejoin = True, True, False, False
             # Rule 3: age and deadline start at the first claim.
             job.aged_from = self.now if job.aged_from is None else job.aged_from
             if job.options.deadline and not (job.deadline_at or job.ending):
