@@ -98,7 +98,10 @@ package struct PostgresError: Error, Sendable, Hashable, CustomStringConvertible
     }
 
     /// SQLSTATE of a write in a read-only transaction.
-    static let readOnly = "25006"
+    package static let readOnly = "25006"
+    /// SQLSTATE of a write for which the server's disk has no room. An error of the kind ``Kind/unavailable`` has it too, if the
+    /// server refuses connections for this reason.
+    package static let diskFull = "53100"
     /// A listener or a dedicated connection cannot have a session of its own.
     package static let pooled = PostgresError(
         kind: .invalidConfiguration, message: "the URL leads to a connection pooler, not directly to PostgreSQL")

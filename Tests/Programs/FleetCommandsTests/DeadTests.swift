@@ -179,6 +179,36 @@ struct DeadTests {
         }
     }
 
+    /// The broker hides the messages that one reader holds from all others. The dispatcher reads them soon after they arrive.
+    @Test(
+        "A command waits for another reader of the messages",
+        arguments: [["dead", "drop", "held", "--yes"], ["job", "explain", "held"]])
+    func otherReader(_ arguments: [String]) async throws {
+        try await TestFleet.use(workers: 0) { fleet in
+            try await fleet.place.withBroker { try await $0.declare(FleetBroker.topology(subsystems: [])) }
+            var message = try Job(Work(), key: "held").message()
+            message.exchange = FleetBroker.deadExchange
+            try await fleet.publish([message])
+            let (environment, hasEnded) = (fleet.place.environment, ObservedValue(false))
+            let command = try await DeadLetterTurn.take(fleet.store) { _ in
+                try await fleet.place.withBroker { broker in
+                    let held = try await eventually("the message") { try await broker.get(FleetBroker.deadQueue) }
+                    let command = Task {
+                        defer { hasEnded.update { $0 = true } }
+                        return try await Program.run(try Program.gaia, arguments, environment: environment).output
+                    }
+                    try await eventually("the command to wait, or to end") {
+                        try await fleet.store.locks(named: "gaia.dead-letters").first?.waiters == 1 || hasEnded.value
+                    }
+                    try await broker.reject(held.tag, requeue: true)
+                    return command
+                }
+            }
+            let output = try await command.value
+            #expect(output.contains(arguments[0] == "dead" ? "Deleted 1 message" : "was dead-lettered"), "\(output)")
+        }
+    }
+
     @Test("Dead-lettered messages are listed with their reason, and can be published again or deleted")
     func messages() async throws {
         try await use(answer: { _ in 200 }) { fleet, target in

@@ -15,15 +15,22 @@ package enum DeadLetterTurn {
     /// erasure would miss them. `body` must close its session, and call `renew` if it can take longer than the lease.
     ///
     /// Requests get their turns in the order of arrival, so a client that reads in a loop cannot keep others out.
+    ///
+    /// - Parameter isOptional: runs `body` without a turn if the database role or the server allows only reading.
     package static func take<Value>(
-        _ store: FleetStore, patience: Duration = .seconds(5),
+        _ store: FleetStore, patience: Duration = .seconds(5), isOptional: Bool = false,
         _ body: (_ renew: () async throws -> Void) async throws -> Value
     ) async throws -> Value {
         // A cancelled request must still learn its token and give the lock back, or others would wait for the lease.
         let joining = Task {
             try await store.queueForLock(lock, holder: "a reader of dead letters", lease: lease, wait: patience)
         }
-        let token = try await joining.value
+        let token: Int64
+        do {
+            token = try await joining.value
+        } catch let error as PostgresError where isOptional && cannotWrite.contains(error.sqlState) {
+            return try await body {}
+        }
         return try await withCleanup {
             try await awaitTurn(of: token, store)
             return try await body {
@@ -33,6 +40,8 @@ package enum DeadLetterTurn {
             _ = try await Task { try await store.unlock(lock, token: token) }.value
         }
     }
+
+    private static let cannotWrite: Set<String?> = ["42501", PostgresError.readOnly, PostgresError.diskFull]
 
     private static func awaitTurn(of token: Int64, _ store: FleetStore) async throws {
         do {

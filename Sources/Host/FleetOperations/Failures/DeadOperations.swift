@@ -347,14 +347,12 @@ extension OperationContext {
         _ body: @escaping (AMQPSession, _ renew: () async throws -> Void) async throws -> Value
     ) async throws -> Value {
         let broker = try amqp()
-        // A command can have a role that cannot take locks.
-        guard let caller else { return try await AMQPSession.withConnection(broker) { try await body($0, {}) } }
-        let portion = try Self.readers.take(for: caller)
-        defer { portion.giveBack() }
+        let portion = try caller.map { try Self.readers.take(for: $0) }
+        defer { portion?.giveBack() }
         // An operator must be able to wait for all readers that have come first.
         let patience: Duration = has(.operate) ? .seconds(30) : .seconds(5)
         do {
-            return try await DeadLetterTurn.take(store, patience: patience) { renew in
+            return try await DeadLetterTurn.take(store, patience: patience, isOptional: caller == nil) { renew in
                 try await AMQPSession.withConnection(broker) { try await body($0, renew) }
             }
         } catch let busy as DeadLetterTurn.Busy {

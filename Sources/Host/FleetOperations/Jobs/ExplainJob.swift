@@ -96,10 +96,9 @@ private struct JobFinder {
     private func deadLetters() async throws -> ExplainJob.Answer {
         let found: DeadLetters
         do {
-            // A command does not take the lock, because its database role may be read-only.
-            found =
-                try await context.caller == nil
-                ? readDeadLetters() : DeadLetterTurn.take(context.store) { _ in try await readDeadLetters() }
+            found = try await DeadLetterTurn.take(context.store, isOptional: context.caller == nil) { _ in
+                try await readDeadLetters()
+            }
         } catch let busy as DeadLetterTurn.Busy {
             return ExplainJob.Answer(notes: ["\(busy)"])
         } catch let error as AMQPError {
