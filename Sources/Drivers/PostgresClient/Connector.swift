@@ -220,7 +220,10 @@ final class ConnectAttempt: Sendable {
         let text = lines.filter { !$0.hasPrefix("LOCATION:") }.map { $0.drop(while: \.isWhitespace) }
             .joined(separator: "; ")
         if let match = text.firstMatch(of: #/:  ([0-9A-Z]{5}): /#) {
-            let state = String(match.output.1)
+            // A new session may have to write a cache of the catalogs. If the disk has no room for it, older servers report an
+            // internal error (`write_relcache_init_file`).
+            let isDiskFull = match.output.1 == "XX000" && text.contains("could not write init file")
+            let state = isDiskFull ? PostgresError.diskFull : String(match.output.1)
             var message = text
             message.removeSubrange(match.output.1.startIndex..<match.range.upperBound)
             let kind = state == "08P01" ? Self.poolerRefusals.first { message.contains($0.key) }?.value : nil

@@ -470,6 +470,7 @@ final class EngineLoop {
             let reason = lastRefusal.map { ": \($0.message)" } ?? ""
             var error = PostgresError(
                 kind: .unavailable, message: "cannot connect within \(limit)\(reason)")
+            if lastRefusal?.sqlState == PostgresError.diskFull { error.sqlState = PostgresError.diskFull }
             if case .waiting = phase { error.hint = "call run() to start connecting" }
             return error
         }

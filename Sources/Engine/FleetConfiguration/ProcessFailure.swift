@@ -61,11 +61,12 @@ package struct ProcessFailure: Error, CustomStringConvertible {
             (status, description) = (.refused, error.advice)
         case let error as PostgresError where error.concernsData:
             (status, description) = (.refused, "the database rejected a value: \(error)")
+        case is PostgresError where DatabaseFault.isDiskFull(error):
+            (status, description) = (.unavailable, "the database's disk is full: \(error); free or add space there")
         case let error as PostgresError:
             let suspect =
                 switch error {
                 case _ where DatabaseFault.isLock(error): "pg_stat_activity"
-                case _ where DatabaseFault.isDiskFull(error): "the free space on the database's disk"
                 case _ where error.isTransient: "database.url (GAIA_DATABASE_URL), and \(DatabaseFault.whyDown)"
                 default: "database.url (GAIA_DATABASE_URL)"
                 }

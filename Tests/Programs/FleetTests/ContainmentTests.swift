@@ -346,8 +346,14 @@ struct ContainmentTests {
                         try disk.fill()
                         let keys = (0..<300).map { "job-\($0)" }
                         try await fleet.enqueue(keys.map { try Job(Work(String(repeating: $0, count: 100)), key: $0) })
-                        let status = try await awaitStatus(place, saying: "The database's disk is full")
+                        let status = try await awaitStatus(place, saying: "database's disk is full")
                         #expect(!status.contains("restart"), "no other cause is named: \(status)")
+                        // A vacuum can delete the cache of the catalogs. Each new connection then fails to write it.
+                        let files = try #require(FileManager.default.subpaths(atPath: disk.path))
+                        for file in files where file.hasSuffix("pg_internal.init") {
+                            rename("\(disk.path)/\(file)", "\(disk.path)/ballast-of-cache")
+                        }
+                        try await awaitStatus(place, saying: "the database's disk is full: PostgreSQL: cannot connect")
                         disk.makeRoom()
                         for key in keys { #expect(try await fleet.mailbox.result(of: key).outcome == "succeeded") }
                     }

@@ -29,7 +29,9 @@ package enum DatabaseFault {
     /// Whether a statement relied on commits from before a failover or a restore: see `gaia.require_server`.
     package static func isOtherServer(_ error: any Error) -> Bool { (error as? PostgresError)?.sqlState == "GA009" }
 
-    package static func isDiskFull(_ error: any Error) -> Bool { (error as? PostgresError)?.sqlState == "53100" }
+    package static func isDiskFull(_ error: any Error) -> Bool {
+        (error as? PostgresError)?.sqlState == PostgresError.diskFull
+    }
 
     /// What to check if the server does not answer. Without room for its WAL it stops at once, so no client can learn that cause.
     package static let whyDown = "the server's log: PostgreSQL also stops if the disk of its WAL is full"
