@@ -59,7 +59,7 @@ rejections:
   malformed: A property or a header does not follow the [message format](amqp.md).
   missing-key: "`message_id` is absent or empty, has more than 200 bytes, or contains a control character."
   overflow: The queue was full.
-  poison: The broker delivered the message 50 times, and nobody acknowledged it.
+  poison: The broker delivered the message 100,000 times, and nobody acknowledged it.
   rejected: The message is too large for a worker, or it was refused while `gaia.dead` was full.
   too-large: The body is larger than `limits.payload_bytes`. Store the data elsewhere and let the job fetch it.
   unknown: The message has no header with a reason.

@@ -57,9 +57,12 @@ package enum FleetBroker {
     /// The prefix of the routing key of a job with a group, before the type.
     package static let orderedPrefix = "\(JobType.orderedLane)."
 
-    /// How often the broker redelivers a message before it dead-letters it. The limit only has to end an endless loop, because
-    /// the ledger counts attempts. It is high because the crash of a worker counts for all messages that it had prefetched.
-    package static let deliveryLimit: Int64 = 50
+    /// How often the broker redelivers a message before it dead-letters it. The limit only has to end an endless loop, which reaches
+    /// it within minutes. The ledger counts attempts and crashes.
+    ///
+    /// The broker's count says little about a message. Each outage of the database, each lost connection, each pause and each deploy
+    /// returns all messages that a worker has prefetched. One such fault every five seconds needs almost six days to reach this limit.
+    package static let deliveryLimit: Int64 = 100_000
     /// The redelivery limit of the queues for dead letters. It should never be reached, because the broker would drop the
     /// message. Each listing counts as a delivery, and any viewer can ask for many in a second.
     package static let deadLetterDeliveryLimit: Int64 = 1_000_000_000

@@ -60,8 +60,8 @@ extension FleetBroker {
         "x-overflow": .string("reject-publish"),
     ]) { $1 }
 
-    /// Each lost connection counts for all prefetched messages. At the usual limit, the broker would dead-letter valid jobs, and
-    /// later jobs of their groups would overtake them. Without a limit, RabbitMQ 3 returns messages to the end of the queue.
+    /// The broker must never dead-letter a valid job here, because later jobs of its group would overtake it. Without a limit,
+    /// RabbitMQ 3 returns messages to the end of the queue.
     private static let quorumInOrder: [String: AMQPValue] = quorumWithDeadLetters.merging([
         "x-delivery-limit": .int(deadLetterDeliveryLimit), "x-single-active-consumer": .bool(true),
     ]) { $1 }

@@ -122,12 +122,6 @@ package final class Arrival: Sendable {
         }
     }
 
-    /// How often its message has returned to the queue. 0 if the job was picked from the backlog.
-    var returns: Int64 {
-        guard case .int(let count)? = message?.properties.headers["x-delivery-count"] else { return 0 }
-        return count
-    }
-
     /// Without its body.
     var delivery: AMQPDelivery { message ?? AMQPDelivery(describing: job) }
 

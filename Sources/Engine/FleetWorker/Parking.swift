@@ -16,7 +16,7 @@ import Synchronization
 ///             └────▶ an old payload: a new worker does the same, with an alarm, for as long as a job can be retried
 /// ```
 ///
-/// Returning the message to its queue would not do. It would come back at once, and reach the broker's delivery limit.
+/// Returning the message to its queue would not do. It would come back at once, again and again.
 extension Worker {
     /// A parked job does not count in the metrics of any type here.
     private static let unreported = JobMetrics(NOOPMetricsHandler.instance)

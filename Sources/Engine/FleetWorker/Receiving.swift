@@ -50,9 +50,8 @@ extension Worker {
 
     /// - Returns: nil if the messages must go back, because the ledger is needed and this worker can claim no jobs anyway.
     private func parse(_ batch: [AMQPDelivery]) async -> [Result<Arrival, Rejection>]? {
-        // An intake runs no code of the application.
         let names = batch.map { delivery in
-            delivery.redelivered && configuration.mode == .push
+            delivery.redelivered
                 ? DecodingName(
                     FleetBroker.subsystem(ofQueue: delivery.queue), delivery.properties.messageID, delivery.body)
                 : nil

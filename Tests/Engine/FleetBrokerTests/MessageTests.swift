@@ -484,7 +484,7 @@ struct TopologyTests {
         for name in ["gaia.jobs.api", "gaia.jobs.gaia", "gaia.enqueue"] {
             #expect(
                 try queue(name).arguments == [
-                    "x-queue-type": .string("quorum"), "x-delivery-limit": .int(50),
+                    "x-queue-type": .string("quorum"), "x-delivery-limit": .int(100_000),
                     "x-dead-letter-exchange": .string("gaia.dead"),
                     "x-dead-letter-strategy": .string("at-least-once"), "x-overflow": .string("reject-publish"),
                 ])

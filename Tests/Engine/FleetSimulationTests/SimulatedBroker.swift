@@ -50,7 +50,7 @@ final class SimulatedBroker {
     private var lastGeneration = 0
     private var lastTag = 0
 
-    /// A message that was returned more often is dead-lettered.
+    /// The real limit is much higher. But a world is short, so a message that was returned more often is in an endless loop.
     static let deliveryLimit = 50
 
     init(_ world: World) { self.world = world }

@@ -1,3 +1,4 @@
+import AMQPClient
 import FleetBroker
 import FleetModel
 import FleetStack
@@ -266,7 +267,37 @@ struct CrashTests {
         }
     }
 
-    @Test("Jobs that wait behind many suspects do not reach the broker's delivery limit", .long)
+    /// Each outage of the database, each lost connection, each pause and each deploy returns the messages that workers hold.
+    @Test("A job and an enqueue request are served although they have returned to their queues very often")
+    func manyReturns() async throws {
+        try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
+            try await fleet.stopMembers()
+            try await fleet.enqueue(Work(), key: "job")
+            let request = #"{"jobs": [{"type": "test.work.v1", "key": "request", "payload": {"text": "a"}}]}"#
+            try await fleet.publish([
+                AMQPMessage(
+                    exchange: FleetBroker.enqueueExchange, routingKey: "", properties: AMQPProperties(),
+                    body: Array(request.utf8))
+            ])
+            try await fleet.place.withBroker { broker in
+                for queue in ["gaia.jobs.test", FleetBroker.enqueueQueue] {
+                    for returns in 0..<100 {
+                        let delivery = try await eventually("the message") { () async throws -> AMQPDelivery? in
+                            let dead = try await broker.queueStatus(FleetBroker.deadQueue)?.messages
+                            try #require(dead == 0, "\(queue) has given up after \(returns) returns")
+                            return try await broker.get(queue)
+                        }
+                        try await broker.reject(delivery.tag, requeue: true)
+                    }
+                }
+            }
+            try await fleet.addDispatcher()
+            try await fleet.addWorker([Work.definition(Recorder()) { work, _ in work.text }])
+            for key in ["job", "request"] { #expect(try await fleet.mailbox.result(of: key).outcome == "succeeded") }
+        }
+    }
+
+    @Test("Jobs that wait behind many suspects all run", .long)
     func manySuspects() async throws {
         try await TestFleet.use(workers: 0, dispatchers: 1) { fleet in
             try await fleet.store.pool.script(

@@ -25,15 +25,13 @@ private struct BParameters: JobParameters {
 
 func arrival(
     _ key: String, _ type: String = "a", payload: String = "{}", generation: UInt32 = 1, number: UInt64 = 1,
-    redelivered: Bool = false, returns: Int64? = nil, priority: Int = 0
+    redelivered: Bool = false, priority: Int = 0
 ) throws -> Arrival {
     let (name, definition) = try definition(type)
     var job = Job(type: name, key: key, payload: Array(payload.utf8))
     job.priority = priority
-    var message = job.message()
-    message.properties.headers["x-delivery-count"] = returns.map { .int($0) }
     return try Arrival(
-        delivery(message, queue: "q", generation: generation, number: number, redelivered: redelivered),
+        delivery(job.message(), queue: "q", generation: generation, number: number, redelivered: redelivered),
         definitions: [name.name: definition], metrics: JobMetrics(NOOPMetricsHandler.instance), payloadBytesMax: 1_000)
 }
 

@@ -310,36 +310,21 @@ struct WorkerCoreTests {
         #expect(worker.at(24, .tick).requeued.count == 2)
     }
 
-    @Test("While a suspect runs, messages that were often returned wait here", arguments: [false, true])
-    func oftenReturned(drains: Bool) throws {
+    @Test("While a suspect runs, other workers get the messages behind it")
+    func behindSuspect() throws {
         var worker = Worker()
         guard case .claim(let batch, let owner)? = worker.at(0, .arrived([try arrival("suspect")])).requests.first
         else {
             Issue.record("no claim")
             return
         }
-        worker.at(0, .arrived([try arrival("seldom", returns: 9), try arrival("often", returns: 10)]))
+        worker.at(0, .arrived([try arrival("early")]))
         let suspicious = ClaimAnswer.claimed(
             Ownership(token: 7, attempt: 1, attemptsMax: 3, remaining: nil, crashes: 2))
         let answered = worker.at(0, .answered(.claims(batch, [suspicious], owner, isRepeat: false)))
         #expect(answered.requeued.count == 1)
-        let late = worker.at(1, .arrived([try arrival("late", returns: 49)]))
-        #expect(late.requeued.isEmpty && late.requests.isEmpty)
-        #expect(worker.core.unclaimed.map(\.key) == ["often", "late"])
-        if drains { return #expect(worker.at(2, .stop(immediately: false)).requeued.count == 2) }
-
-        guard case .runAlone(let suspect)? = answered.requests.first,
-            let run = worker.at(2, .answered(.alone(suspect, true))).runs.first
-        else {
-            Issue.record("\(answered)")
-            return
-        }
-        worker.at(2, .ended(run, .succeeded(output: "1")))
-        let done = worker.at(2, .answered(.completed([CompletionResult(run, Publication())])))
-        let claimed = done.requests.flatMap { request -> [String] in
-            if case .claim(let batch, _) = request { batch.map(\.job.key) } else { [] }
-        }
-        #expect(claimed == ["often", "late"])
+        let late = worker.at(1, .arrived([try arrival("late")]))
+        #expect(late.requeued.count == 1 && late.requests.isEmpty)
     }
 
     @Test("Waiting deliveries of an old connection are dropped when the broker redelivers them")

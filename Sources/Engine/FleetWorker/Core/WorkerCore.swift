@@ -314,16 +314,7 @@ package struct WorkerCore: Sendable {
             let stored = arrivals.filter { isForBacklog($0) }
             claiming.stores.add(contentsOf: stored)
         }
-        admit(others)
-    }
-
-    /// Lets deliveries wait for a slot, or returns them. Each return counts towards the broker's delivery limit, and each suspect
-    /// returns the messages behind it. So a message that was often returned stays here while suspects run.
-    private mutating func admit(_ arrivals: [Arrival]) {
-        if isAcceptingJobs { return requeue(intake.arrive(arrivals)) }
-        guard canClaim else { return requeue(arrivals) }
-        let often = FleetBroker.deliveryLimit / 5
-        requeue(arrivals.filter { $0.returns < often } + intake.arrive(arrivals.filter { $0.returns >= often }))
+        requeue(isAcceptingJobs ? intake.arrive(others) : others)
     }
 
     mutating func requeue(_ arrivals: [Arrival]) { requeue(arrivals.map(\.tag)) }
