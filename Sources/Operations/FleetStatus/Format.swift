@@ -61,7 +61,7 @@ package enum Format {
     package static func span(_ seconds: Double) -> String {
         let whole = Int(max(0, seconds).rounded())
         if whole < 100 { return "\(whole) s" }
-        if whole < 100 * 60 { return "\(whole / 60) min" }
+        if whole < 2 * 3_600 { return "\(whole / 60) min" }
         return whole < 48 * 3_600 ? "\(whole / 3_600) h" : "\(whole / 86_400) d"
     }
 

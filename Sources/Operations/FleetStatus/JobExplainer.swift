@@ -202,7 +202,8 @@ package struct JobExplainer: Sendable {
         if let wait = job.wait, wait > .zero, let time = job.notBefore {
             let pause =
                 wait < .seconds(100) ? "\(Format.tenths(wait / .seconds(1))) s" : Format.span(wait / .seconds(1))
-            if job.state == .scheduled, !record.errors.contains(#""kind""#) {
+            // Only the state tells why the job waits. Its last error can be older than a snooze, or an operator's note.
+            guard job.state == .retrying else {
                 return ("scheduled", "It is scheduled to run in \(pause), at \(time).\(orphan)")
             }
             let isThrottled = errors(record).last?["kind"]?.string == "throttled"

@@ -6,6 +6,7 @@ import FleetTestKit
 import FleetWorker
 import Foundation
 import Glibc
+import Synchronization
 import TestSupport
 import Testing
 
@@ -128,6 +129,29 @@ struct ExplainTests {
             #expect(try await explain(fleet, "flaky").sentence.contains("start gaia dispatcher"))
             try await fleet.store.pool.script(#"select gaia.enqueue('test.work.v1', '{"text": "x"}', 'due')"#)
             #expect(try await explain(fleet, "due").cause == "no-leader")
+        }
+    }
+
+    @Test("A job that waits for a delay or a snooze has not failed, whatever happened to it before", .long)
+    func waitingAfterErrors() async throws {
+        let hasFailed = Atomic(false)
+        let snoozing = Work.definition(Recorder()) { _, _ in
+            if hasFailed.exchange(true, ordering: .relaxed) { throw JobSnooze(for: .seconds(6_600)) }
+            throw JobFailure(.transient, code: "flaky", message: "not now")
+        }
+        try await TestFleet.use(dispatchers: 1, definitions: [snoozing]) { fleet in
+            try await fleet.enqueue(Work("x"), key: "snoozed")
+            try await eventually("the snooze") { try await fleet.job("snoozed")?.state == "scheduled" }
+            let revived = JobIdentity(subsystem: "test", key: "revived")
+            try await fleet.store.pool.script(
+                #"select gaia.enqueue('test.work.v1', '{"text": "x"}', 'revived', interval '110 minutes')"#)
+            _ = try await fleet.store.cancel(revived, reason: "a mistake")
+            _ = try await fleet.store.retry(revived)
+            for key in ["snoozed", "revived"] {
+                let explanation = try await explain(fleet, key)
+                #expect(explanation.cause == "scheduled", "\(explanation)")
+                #expect(explanation.sentence.contains(#/It is scheduled to run in \d+ min/#), "\(explanation)")
+            }
         }
     }
 
