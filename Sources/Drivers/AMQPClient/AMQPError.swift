@@ -61,9 +61,11 @@ package struct AMQPError: Error, Sendable, Equatable, CustomStringConvertible {
 /// The reply codes of AMQP 0-9-1 that we handle.
 enum ReplyCode {
     static let success = 200
+    static let noRoute = 312
     static let accessRefused = 403
     static let notFound = 404
     static let preconditionFailed = 406
     static let commandInvalid = 503
     static let notAllowed = 530
+    static let internalError = 541
 }

@@ -36,6 +36,7 @@ package final class AMQPPublisher: Sendable {
     }
 
     let context: LinkContext
+    let directReplies: DirectReplies
     let maxUnconfirmed: Int
     let publishTimeout: Duration
     let refusalTimeout: Duration
@@ -61,6 +62,7 @@ package final class AMQPPublisher: Sendable {
         refusalTimeout: Duration = .seconds(5), logger: Logger, onEvent: (@Sendable (AMQPLinkEvent) -> Void)? = nil
     ) {
         context = LinkContext(configuration: configuration, topology: topology, logger: logger, onEvent: onEvent)
+        directReplies = DirectReplies(context)
         self.maxUnconfirmed = maxUnconfirmed
         self.publishTimeout = publishTimeout
         self.refusalTimeout = refusalTimeout
@@ -92,6 +94,9 @@ package final class AMQPPublisher: Sendable {
     /// sent are `notSent`, and those that were sent are `unknown`. The same happens when the calling task is cancelled. ``run()``
     /// must be running.
     ///
+    /// Direct replies can be sent later than the other messages, because a new address is checked first. One whose address the broker
+    /// cannot decode gets the same outcome as a message for a queue that does not exist.
+    ///
     /// - Returns: one outcome per message, in the same order. Errors are reported as outcomes; it never throws.
     package func publish(_ messages: [AMQPMessage]) async -> [AMQPPublishOutcome] {
         await publish(messages, within: nil)
@@ -99,6 +104,21 @@ package final class AMQPPublisher: Sendable {
 
     /// The same with a shorter time limit than the publish timeout.
     package func publish(_ messages: [AMQPMessage], within limit: Duration?) async -> [AMQPPublishOutcome] {
+        let addresses = Set(messages.lazy.compactMap(DirectReplies.address))
+        if addresses.isEmpty { return await send(messages, within: limit) }
+        async let ordinary = send(messages.filter { DirectReplies.address(of: $0) == nil }, within: limit)
+        let undecodable = await directReplies.undecodable(among: addresses)
+        let replies = messages.filter { DirectReplies.address(of: $0).map { !undecodable.contains($0) } ?? false }
+        var replied = await send(replies, within: limit)[...]
+        var others = await ordinary[...]
+        return messages.map { message in
+            guard let address = DirectReplies.address(of: message) else { return others.removeFirst() }
+            guard undecodable.contains(address) else { return replied.removeFirst() }
+            return message.mandatory ? .returned(code: ReplyCode.noRoute, reason: "NO_ROUTE") : .confirmed
+        }
+    }
+
+    private func send(_ messages: [AMQPMessage], within limit: Duration?) async -> [AMQPPublishOutcome] {
         guard !messages.isEmpty else { return [] }
         let batch = PublishBatch(messages: messages, deadline: .now + publishTimeout)
         let refusal = admit(messages.count)

@@ -100,6 +100,10 @@ package enum MethodEncoder {
         if let text = p.expiration, text.isEmpty || !text.utf8.allSatisfy({ (0x30...0x39).contains($0) }) {
             throw EncodingFailure("the expiration must be milliseconds in decimal digits")
         }
+        // The broker would close the channel, with all other messages that it has not confirmed.
+        if p.replyTo == DirectReplies.pseudoQueue {
+            throw EncodingFailure("reply-to is \(DirectReplies.pseudoQueue), which only its consumer can use")
+        }
         var flags = AMQP_BASIC_DELIVERY_MODE_FLAG
         if !p.headers.isEmpty { flags |= AMQP_BASIC_HEADERS_FLAG }
         if p.priority != nil { flags |= AMQP_BASIC_PRIORITY_FLAG }

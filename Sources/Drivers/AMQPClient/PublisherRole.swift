@@ -276,6 +276,7 @@ final class PublisherRole: LinkRole {
 
     func lost(_ link: Link?, _ error: AMQPError) {
         publisher.linkState.withLock { $0.isConnected = false }
+        publisher.directReplies.forget()
         blocked(false)
         let sentBytes = link?.sentBytes ?? 0
         var rewound: [PublishBatch] = []

@@ -42,7 +42,7 @@ package final class JobProducer: Sendable {
             if await hasQueue(subsystem) == false { missing.insert(subsystem) }
         }
         let refusals = jobs.map {
-            missing.contains($0.type.subsystem) ? "\(UnknownJobType(type: $0.type))" : $0.flawInOrder
+            missing.contains($0.type.subsystem) ? "\(UnknownJobType(type: $0.type))" : $0.flawInOptions
         }
         let now = WallClock.milliseconds
         let messages = zip(jobs, refusals).filter { $1 == nil }.map { $0.0.message(publishedAt: now) }

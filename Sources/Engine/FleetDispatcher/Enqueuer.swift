@@ -142,7 +142,7 @@ package final class Enqueuer: Sendable {
                     }
                 )
                 let flaw = flaws.removeFirst()
-                if let flaw = document.flaw(inSizeOver: payloadBytesMax) ?? document.flawInOrder ?? flaw {
+                if let flaw = document.flaw(inSizeOver: payloadBytesMax) ?? document.flawInOptions ?? flaw {
                     line.status = .invalid
                     line.message = flaw
                 } else if let refusal = refusals[document.job.type], relay == nil || document.isImmediate {

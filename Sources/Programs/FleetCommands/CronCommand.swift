@@ -74,7 +74,7 @@ struct CronCommand: AsyncParsableCommand {
             guard options.expiresAt == nil else { throw usage("each tick needs its own expiry; use --expires-in") }
             try options.apply(to: &schedule.job)
             let document = JobDocument(job: schedule.job, payload: schedule.payload, delay: nil, cron: schedule.cron)
-            if let flaw = document.flawInOrder { throw usage(flaw) }
+            if let flaw = document.flawInOptions { throw usage(flaw) }
             return schedule
         }
     }

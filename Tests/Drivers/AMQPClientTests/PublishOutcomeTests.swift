@@ -24,6 +24,26 @@ import Testing
         }
     }
 
+    /// RabbitMQ closes the connection or the channel if it gets one of these. The addresses have invalid base64, no process, and a
+    /// process on a node that does not run.
+    @Test func `misuse of direct reply-to harms no other message`() async throws {
+        try await SharedBroker.withVirtualHost { configuration in
+            let addresses = ["g1h2AA.abc", "AAAA.abc", "g1h2AAdyZXBseUAxAAAAAQAAAAAAAAAB.abc"]
+            var request = message("q", "request")
+            request.properties.replyTo = "amq.rabbitmq.reply-to"
+            let (topology, events) = (AMQPTopology(queues: [AMQPQueue(name: "q")]), EventLog())
+            try await withPublisher(configuration, topology: topology, events: events) { publisher in
+                let replies = addresses.map { message("amq.rabbitmq.reply-to.\($0)", "reply") }
+                let outcomes = await publisher.publish([message("q", "1")] + replies + [message("q", "2")])
+                #expect(outcomes == Array(repeating: .confirmed, count: 5))
+                let mixed = await publisher.publish([request, message("q", "3")])
+                guard case .unsendable = mixed[0], mixed[1] == .confirmed else { throw WaitTimeout("\(mixed)") }
+            }
+            #expect(events.generations == [1])
+            #expect(try await status("q", configuration)?.messages == 3)
+        }
+    }
+
     @Test func `a full queue refuses messages`() async throws {
         try await SharedBroker.withVirtualHost { configuration in
             let full = AMQPQueue(

@@ -129,6 +129,7 @@ struct OrderOptionTests {
                 ("priority => 101", #""priority":101"#, "from -100 to 100"),
                 ("priority => -101", #""priority":-101"#, "from -100 to 100"),
                 ("priority => null", #""priority":null"#, "from -100 to 100"),
+                ("reply_to => 'amq.rabbitmq.reply-to'", #""reply_to":"amq.rabbitmq.reply-to""#, "works only as"),
                 ("group_name => ''", #""group":"""#, "1 to 200 bytes"),
                 ("group_name => '\(huge)'", #""group":"\#(huge)""#, "1 to 200 bytes"),
                 (#"group_name => E'a\nb'"#, #""group":"a\nb""#, "printable"),

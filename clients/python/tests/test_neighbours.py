@@ -251,6 +251,25 @@ def a_reply_queue_has_vanished(scene: Scene) -> Iterator[None]:
     yield
 
 
+@case(None)
+def direct_replies_have_forged_addresses(scene: Scene) -> Iterator[None]:
+    """RabbitMQ 3.10 closes a connection that publishes to such an address. A real one must still get its replies."""
+    with scene.channel() as channel:
+        replies: list[str] = []
+        channel.basic_consume(
+            "amq.rabbitmq.reply-to", lambda _, __, sent, ___: replies.append(sent.correlation_id), auto_ack=True
+        )
+        for number, queue in enumerate([f"amq.rabbitmq.reply-to.forged-{n}.abc" for n in range(10)] + ["amq.rabbitmq.reply-to"]):
+            jobs = json.dumps({"jobs": [{"type": "other.quiet.v1", "key": f"culprit-batch-{number}", "payload": {}}]})
+            channel.basic_publish("gaia.enqueue", "", jobs, pika.BasicProperties(message_id="request", reply_to=queue))
+            channel.basic_publish(
+                "gaia.jobs", "other.quiet.v1", "{}", pika.BasicProperties(message_id=f"culprit-{number}", reply_to=queue)
+            )
+        until(lambda: channel.connection.process_data_events() or {*replies} == {"request", "culprit-10"})
+        yield
+    assert "INTERNAL_ERROR" not in scene.rig.processes.log(scene.workers[-1])
+
+
 def deleting(kind: str, name: str) -> Harm:
     def harm(scene: Scene) -> Iterator[None]:
         with scene.channel() as channel:

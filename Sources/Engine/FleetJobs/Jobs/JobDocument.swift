@@ -49,15 +49,15 @@ public struct JobDocument: Sendable, Equatable {
     /// expiry, because the leader cannot end a job that is only in a queue.
     package var isDirect: Bool { isImmediate && !job.needsBacklog && job.expiry == nil }
 
-    /// What is wrong with the priority, the group or the times, also in combination with `after` and `cron`, or nil.
-    package var flawInOrder: String? {
+    /// What is wrong with the options of the job, also in combination with `after` and `cron`, or nil.
+    package var flawInOptions: String? {
         if cron != nil, job.group?.debounce != nil {
             return "a schedule cannot have a debounce; remove it, and set the overlap to 'skip' instead"
         }
         if let cron, cron.expression.intervalSeconds != nil, cron.zone != "UTC" {
             return "an interval has no time zone; remove the zone, or use a cron expression such as '0 */6 * * *'"
         }
-        return job.flawInOrder ?? after.flaw(inOrderOf: job)
+        return job.flawInOptions ?? after.flaw(inOrderOf: job)
     }
 
     /// A copy with a changed job.
@@ -71,7 +71,7 @@ public struct JobDocument: Sendable, Equatable {
     package func joining(_ run: String?) throws(InvalidJobDocument) -> JobDocument {
         guard let run, job.run == nil else { return self }
         let document = with { $0.run = run }
-        if let flaw = document.job.flawInOrder { throw InvalidJobDocument(flaw) }
+        if let flaw = document.job.flawInOptions { throw InvalidJobDocument(flaw) }
         // Reading it again refuses a schedule.
         return cron == nil ? document : try JobDocument(Array(document.line.utf8))
     }
@@ -142,7 +142,7 @@ public struct JobDocument: Sendable, Equatable {
         self.job = job
         cron = if let text = fields["cron"] { try CronRequest(compact: text) } else { nil }
         if cron != nil { try Self.checkSchedule(fields, key) }
-        if let flaw = flawInOrder { throw InvalidJobDocument(flaw) }
+        if let flaw = flawInOptions { throw InvalidJobDocument(flaw) }
     }
 
     private static func checkSchedule(_ fields: DocumentFields, _ key: String) throws(InvalidJobDocument) {

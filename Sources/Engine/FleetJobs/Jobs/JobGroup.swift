@@ -61,11 +61,15 @@ extension Job {
         group = name.map {
             JobGroup($0, onFailure: rule, debounce: debounce.map { .init(quietTime: $0, delayMax: debounceMax) })
         }
-        if let flawInOrder { throw InvalidJobDocument(flawInOrder) }
+        if let flawInOptions { throw InvalidJobDocument(flawInOptions) }
     }
 
-    /// What is wrong with the priority or the group, or nil.
-    package var flawInOrder: String? {
+    /// What is wrong with the reply queue, the priority or the group, or nil.
+    package var flawInOptions: String? {
+        // RabbitMQ replaces this name with an address, but only in a message from the channel that waits for the reply.
+        if replyTo == "amq.rabbitmq.reply-to" {
+            return "amq.rabbitmq.reply-to works only as the property reply_to of an AMQP message; name a queue instead"
+        }
         guard Self.priorities.contains(priority) else { return "the priority must be a whole number from -100 to 100" }
         guard let group else { return nil }
         guard (1...200).contains(group.name.utf8.count), !group.name.utf8.contains(where: { $0 < 0x20 || $0 == 0x7F })

@@ -103,7 +103,7 @@ extension Job {
     ///
     /// - Parameter payloadBytesMax: nil if the ledger checks the size.
     package func document(for entrance: JobEntrance, payloadBytesMax: Int? = nil) throws -> JobDocument {
-        if let flaw = entrance.flaw(in: self) ?? flawInOrder { throw InvalidJobDocument(flaw) }
+        if let flaw = entrance.flaw(in: self) ?? flawInOptions { throw InvalidJobDocument(flaw) }
         var cron: CronRequest?
         if case .schedule(let times) = entrance { cron = times }
         let document = JobDocument(

@@ -159,6 +159,10 @@ begin
         raise exception 'reply_to, correlation_id, subject and traceparent can have at most 255 bytes each'
             using errcode = 'invalid_parameter_value';
     end if;
+    if reply_to = 'amq.rabbitmq.reply-to' then
+        raise exception 'amq.rabbitmq.reply-to works only as the property reply_to of an AMQP message'
+            using errcode = 'invalid_parameter_value', hint = 'name a queue instead';
+    end if;
     if max_attempts is null or max_attempts not between 0 and 1000 or delay is null
         or delay not between interval '0' and interval '100 years'
         or deadline <= interval '0' or deadline > interval '100 years' then

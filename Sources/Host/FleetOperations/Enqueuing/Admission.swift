@@ -121,7 +121,7 @@ extension Features {
         // Otherwise a user could block the groups of others, or join their runs.
         if let name = job.group?.name { job.group?.name = caller.ownKey(name) }
         job.run = job.run.map(caller.ownKey)
-        if let flaw = job.flawInOrder ?? Job.flaw(inRun: job.run) {
+        if let flaw = job.flawInOptions ?? Job.flaw(inRun: job.run) {
             throw EnqueueResult(
                 key: document.job.key, type: job.type.name, status: .invalid, message: "with the user's prefix, \(flaw)"
             ).problem
