@@ -88,6 +88,12 @@ struct SoakBench: Benchmark {
 
     private func sample(_ lab: Lab) async throws -> [String: Int] {
         try lab.checkProcesses()
+        // The ledger keeps these hashes for 30 days, whatever the retention is. We let those days pass after a minute.
+        try await lab.store.pool.script(
+            """
+            update gaia.used_key set deleted_at = deleted_at - interval '30 days'
+            where deleted_at between now() - interval '1 day' and now() - interval '1 minute'
+            """)
         var sizes: [String: Int] = [:]
         var (tables, indexes, backlog) = (0, 0, 0)
         for row in try await lab.store.pool.execute(Self.sizes) {

@@ -43,7 +43,7 @@ extension Benchmark {
             if !drawn.isEmpty { try await plot.write(to: path) }
             Terminal.error(drawn.isEmpty ? "single values are not plotted" : "plot written to \(path)")
         }
-        if let fault = contents.faults.first { throw failure(fault) }
+        if !contents.faults.isEmpty { throw failure(contents.faults.joined(separator: "; ")) }
     }
 }
 
