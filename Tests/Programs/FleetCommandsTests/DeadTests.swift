@@ -205,7 +205,7 @@ struct DeadTests {
                 }
             }
             let output = try await command.value
-            #expect(output.contains(arguments[0] == "dead" ? "Deleted 1 message" : "was dead-lettered"), "\(output)")
+            #expect(output.contains(arguments[0] == "dead" ? "1 message deleted" : "was dead-lettered"), "\(output)")
         }
     }
 

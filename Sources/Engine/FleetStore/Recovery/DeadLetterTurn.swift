@@ -41,7 +41,8 @@ package enum DeadLetterTurn {
         }
     }
 
-    private static let cannotWrite: Set<String?> = ["42501", PostgresError.readOnly, PostgresError.diskFull]
+    /// 42501 is a missing privilege. A standby reports 55000, because the lock asks for the position of the WAL before it writes.
+    private static let cannotWrite: Set<String?> = ["42501", "55000", PostgresError.readOnly, PostgresError.diskFull]
 
     private static func awaitTurn(of token: Int64, _ store: FleetStore) async throws {
         do {
