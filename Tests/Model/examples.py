@@ -152,6 +152,9 @@ EXAMPLES = {
     "a sleep that was ended early stays over after a retry": [
         *[send(Instruction("sleep-until")), work(), Action("run-now"), Action("cancel"), Action("retry"), work()],
     ],
+    "a group still waits for its call when its sleep is ended early": [
+        *[send(Instruction("all", branches=(call(SIGNAL), Instruction("sleep")))), work(), work(), Action("run-now"), work()],
+    ],
     "a schedule with a priority keeps the mode fair": [TICK, Action("mode")],
     "retention keeps a run whole": [
         *[send(SIGNAL, run="r"), send(type="brief", run="r", after="success"), work()],

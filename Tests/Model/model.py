@@ -601,10 +601,11 @@ class Model:
         job.skips = True
 
     def run_now(self, job: Job) -> None:
-        """A sleep succeeds at once, so a later retry does not reopen it."""
+        """A sleep succeeds at once, so a later retry does not reopen it. The other waits of its group stay open."""
         for step in self._awaited_steps(job):
-            step.until = self.now
-            self._finish(job, step, "succeeded")
+            if step.kind == "sleep":
+                step.until = self.now
+                self._finish(job, step, "succeeded")
         job.not_before = min(job.not_before, self.now)
 
     def reschedule(self, job: Job, delay: int) -> None:
