@@ -600,6 +600,10 @@ class Model:
         """Its group goes on without the job."""
         job.skips = True
 
+    def sleeps(self, job: Job) -> bool:
+        """Also in a group that has other waits."""
+        return any(step.kind == "sleep" for step in self._awaited_steps(job))
+
     def run_now(self, job: Job) -> None:
         """A sleep succeeds at once, so a later retry does not reopen it. The other waits of its group stay open."""
         for step in self._awaited_steps(job):

@@ -553,7 +553,7 @@ class Trial(Handlers):
     def run_now(self, action: Action) -> None:
         def waits_for_time(job: Job) -> bool:
             wait = self.model.wait_of(job)
-            return job.state == "waiting" and (wait == "sleeping" or (not wait and job.not_before > self.model.now))
+            return job.state == "waiting" and (self.model.sleeps(job) or (not wait and job.not_before > self.model.now))
 
         if job := self.choose(action, waits_for_time):
             route = "POST /v1/jobs/{subsystem}/{key}/run-now"
