@@ -189,6 +189,7 @@ class Handlers(Comparison):
         answer = attempt.connection.ask(**self.order(job, instruction))
         if verb in ("all", "first"):
             result = self.group(job, attempt, instruction)
+            self.check_order(job, instruction)
         elif verb == "removed":
             result = model.remove(job, name)
         elif verb == "race" and not job.is_undoing:
@@ -321,6 +322,17 @@ class Handlers(Comparison):
             return "wait"
         attempt.steps = [chosen]
         return results[chosen] or ""
+
+    def check_order(self, job: Job, group: Instruction) -> None:
+        """Branches begin at the same time, and the model takes them in their order. The order in the fleet matters only for two
+        calls with undos, and for two children in one group of jobs."""
+        calls = {wait.name: step for wait in group.branches if (step := job.steps.get(wait.name)) and step.kind == "call"}
+        children = [self.model.jobs[step.child] for step in calls.values() if step.child in self.model.jobs]
+        groups = [child.options.group for child in children if child.options.group]
+        if not self.is_alone and (sum(bool(step.undo) for step in calls.values()) > 1 or len(set(groups)) < len(groups)):
+            recorded = [step["name"] for step in self.steps(job) if step["name"] in calls]
+            if recorded != [name for name in calls if name in recorded]:
+                raise Undecided("the calls of two branches have begun in the other order")
 
     def enqueue(self, job: Job, attempt: Attempt, instruction: Instruction) -> str:
         key, sketch = f"{job.key}/{instruction.name}-job", instruction.child or Sketch()
