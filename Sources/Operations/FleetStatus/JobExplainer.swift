@@ -85,14 +85,14 @@ package struct JobExplainer: Sendable {
         case .discarded where job.attempt == 0 && errors(record).last?["code"]?.string == "expired":
             return ("discarded", "It expired before a worker started it.")
         case .discarded where job.claimedAt == nil:
-            return ("discarded", "No worker could run it: \(lastError(record)).")
+            return ("discarded", "No worker could run it: \(closed(lastError(record)))")
         case .discarded:
             let count = job.attempt == 0 ? "" : " after \(Format.attempt(job.attempt, of: job.attemptsMax)) attempts"
-            return ("discarded", "It was discarded\(count): \(lastError(record)).")
+            return ("discarded", "It was discarded\(count): \(closed(lastError(record)))")
         case .cancelled:
             let reason = lastError(record)
             // Whoever cancels a job can give any reason. We look at it only to avoid saying "cancelled" twice.
-            return ("cancelled", "It was \(reason.hasPrefix("cancelled ") ? "" : "cancelled: ")\(reason).")
+            return ("cancelled", "It was \(reason.hasPrefix("cancelled ") ? "" : "cancelled: ")\(closed(reason))")
         case .indeterminate:
             if let stopped = try await store.stoppedJob(record.identity), let obstacle = StepObstacle(stopped) {
                 // Its error is long, and the timeline has it.
@@ -100,13 +100,14 @@ package struct JobExplainer: Sendable {
                     return ("indeterminate", "It has stopped, because \(obstacle.text).")
                 }
                 let start = stopped.isWindingDown ? "It cannot finish winding down" : "It has stopped before a new step"
-                return ("indeterminate", "\(start), because \(obstacle.text): \(lastError(record)).")
+                return ("indeterminate", "\(start), because \(obstacle.text): \(closed(lastError(record)))")
             }
             let step = record.summary.steps.first(where: \.isStarted).map {
                 "Its step '\($0.name)' began at \($0.startedAt), has no result, and must not be repeated."
             }
             return (
-                "indeterminate", step ?? "It may have taken effect, and it is not safe to retry: \(lastError(record))."
+                "indeterminate",
+                step ?? "It may have taken effect, and it is not safe to retry: \(closed(lastError(record)))"
             )
         case _ where try await store.overview().isStandby:
             return (
@@ -207,11 +208,10 @@ package struct JobExplainer: Sendable {
                 return ("scheduled", "It is scheduled to run in \(pause), at \(time).\(orphan)")
             }
             let isThrottled = errors(record).last?["kind"]?.string == "throttled"
-            return (
-                isThrottled ? "rate-limited" : "retrying",
+            let next =
                 "\(nextAttempt(record, job)) is in \(pause), at \(time), because "
-                    + "\(isThrottled ? "it was rate limited" : "it failed"): \(lastError(record)).\(orphan)"
-            )
+                + "\(isThrottled ? "it was rate limited" : "it failed"): \(closed(lastError(record)))"
+            return (isThrottled ? "rate-limited" : "retrying", Self.joined([next, String(orphan.dropFirst())]))
         }
         if job.scheduledReason != nil, !leads { return ("no-leader", "It is due.\(orphan)") }
         if job.scheduledReason != nil, try await isFair(record.identity.subsystem) {
@@ -319,6 +319,12 @@ package struct JobExplainer: Sendable {
             return (verdict.cause, String(verdict.sentence[..<last]))
         }
         return nil
+    }
+
+    /// Ends a sentence whose last part is a stored text. That can have its own period, or end with a command.
+    private func closed(_ text: String) -> String {
+        let last = text.split(separator: ". ").last ?? ""
+        return text.hasSuffix(".") || last.contains(": gaia ") ? text : "\(text)."
     }
 
     private func lastError(_ record: JobRecord) -> String {

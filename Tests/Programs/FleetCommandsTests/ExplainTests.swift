@@ -65,16 +65,19 @@ struct ExplainTests {
             case "fail": throw JobFailure(.permanent, code: "no-such-page", message: "page 4 is gone")
             case "doubt": throw JobFailure(.unsafe, code: "half-done", message: "the line broke")
             case "typo": throw JobFailure(.permanent, code: "payload.invalid", message: "no member 'page'")
+            case "hint": throw JobFailure(.permanent, code: "no-root", message: "to see the roots: gaia root list")
             default: return work.text
             }
         }
         try await TestFleet.use(dispatchers: 1, definitions: [deciding]) { fleet in
-            for text in ["good", "fail", "doubt", "typo"] { try await fleet.enqueue(Work(text), key: text) }
+            for text in ["good", "fail", "doubt", "typo", "hint"] { try await fleet.enqueue(Work(text), key: text) }
             _ = try await fleet.store.cancel(JobIdentity(subsystem: "test", key: "off"), reason: "the bell rang")
             try await fleet.enqueue(Work("off"), key: "off")
             for (key, cause, words) in [
                 ("good", "succeeded", "in attempt 1"),
                 ("fail", "discarded", "gaia job retry test/fail"),
+                // A period would be pasted with the command.
+                ("hint", "discarded", "gaia root list; "),
                 ("typo", "discarded", "gaia job retry test/typo --payload JSON"),
                 ("doubt", "indeterminate", "gaia job resolve test/doubt"), ("off", "cancelled", "the bell rang"),
             ] {

@@ -355,9 +355,7 @@ class Steps:
         if self.undo_reason is not None or name not in self.record.unreached:
             return
         if name in self.record.outstanding:
-            advice = (
-                f"keep the step for such jobs, or run: gaia job resolve {self.attempt.claim['id']} --step {name} --as skipped"
-            )
+            advice = "keep the step for such jobs, or resolve it as skipped"
             raise self.record.flaw("step.invalid", f"the step '{name}' cannot be removed, because it may need its undo; {advice}")
         await self.runtime.blocking(partial(self.ask, "skip", name))
         self.record.unreached.discard(name)
@@ -453,8 +451,7 @@ class Steps:
         return (
             f"the handler has come to '{new}' without reaching the recorded step '{skipped}'. If a deploy has renamed that step, "
             f"declare formerly='{skipped}'. If it has put '{new}' before it, declare inserted=True. If it has removed it, call "
-            f"job.removed('{skipped}'). Then retry the job. To go on without the step, run: "
-            f"gaia job resolve {self.attempt.claim['id']} --step {skipped} --as skipped"
+            f"job.removed('{skipped}'). Then retry the job. Only if the step is gone for good, resolve it as skipped"
         )
 
     def _has_strays(self, scopes: Iterable[Scope]) -> bool:
