@@ -82,6 +82,10 @@ EXAMPLES = {
         *[send(call(undo="step")), work(), work("hang"), Action("cancel")],
         *[Action("resolve"), work()],
     ],
+    "a cancelled child does not prevent a retry after its call was resolved and undone": [
+        *[send(call(undo="step")), work(), Action("cancel", pick=1), Action("cancel")],
+        *[Action("resolve"), work(), Action("retry"), work(), work(), work()],
+    ],
     "a charge whose answer was lost keeps its key": [
         send(Instruction("step", attempts=1)),
         work("own"),

@@ -750,7 +750,8 @@ class Model:
             return "handled"
         reopened = self._steps_to_reopen(job, set(repeat))
         for name, step in job.steps.items():
-            is_called_again = name in reopened or (step.state == "again" and not job.ending)
+            # A call that has succeeded gets a new child when it runs again, so its old one is not in the way.
+            is_called_again = (name in reopened and step.state != "succeeded") or (step.state == "again" and not job.ending)
             child = self.jobs.get(step.child or "")
             if is_called_again and child and child.state in ("discarded", "cancelled") and self._child_objection(child):
                 return "child"
