@@ -358,7 +358,7 @@ struct ClaimTests {
 
     @Test("Batches find their jobs by key and never read the whole table, also when it grows")
     func keyed() async throws {
-        try await Ledger.with { ledger in
+        try await Ledger.with(isAlone: true) { ledger in
             let worker = try await ledger.worker()
             for round in 0..<20 {
                 let keys = (0..<200).map { "\(round)-\($0)" }

@@ -470,7 +470,7 @@ struct DependencyTests {
         .long)
     func cost() async throws {
         let count = 3_000
-        try await Ledger.with { shared in
+        try await Ledger.with(isAlone: true) { shared in
             var single = shared.configuration
             // Each connection keeps its own plans, and its own statistics until they are flushed.
             single.poolSize = 1

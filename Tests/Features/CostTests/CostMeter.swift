@@ -44,15 +44,6 @@ final class CostMeter: Sendable {
         try await withThrowingTaskGroup(of: Void.self) { group in
             group.addTask { try await meter.pool.run() }
             defer { group.cancelAll() }
-            // Autovacuum would add its own blocks to the counts, and replace the plans at a random moment.
-            try await meter.pool.script(
-                """
-                do $$ declare name regclass; begin
-                    for name in select oid from pg_class where relkind = 'r' and relnamespace = 'gaia'::regnamespace loop
-                        execute format('alter table %s set (autovacuum_enabled = off)', name);
-                    end loop;
-                end $$
-                """)
             try await body(meter)
         }
     }

@@ -48,7 +48,7 @@ struct CountedFleet {
     private var store: FleetStore { pull.store }
 
     static func with(_ body: @Sendable (inout CountedFleet) async throws -> Void) async throws {
-        try await PullLedger.with { shared in
+        try await PullLedger.with(isAlone: true) { shared in
             try await CostMeter.with(shared.ledger.configuration) { meter in
                 var fleet = try await CountedFleet(shared, meter)
                 try await body(&fleet)

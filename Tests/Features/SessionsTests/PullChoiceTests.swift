@@ -465,7 +465,7 @@ struct PullChoiceTests {
     private func withOneConnection(_ body: @escaping @Sendable (PullLedger, PostgresPool) async throws -> Void)
         async throws
     {
-        try await PullLedger.with { pull in
+        try await PullLedger.with(isAlone: true) { pull in
             var single = pull.ledger.configuration
             (single.poolSize, single.replansAfter) = (1, noTimeLimit)
             try await withPool(single) { [single] pool in

@@ -18,11 +18,17 @@ package struct Ledger: Sendable {
 
     /// - Parameters:
     ///   - migrated: whether to create the schema first.
+    ///   - isAlone: whether the test has a server to itself, without autovacuum. Use it to count index entries, blocks or HOT updates.
+    ///     A transaction that writes keeps old row versions alive in all databases of its server, so other tests would change these counts.
     ///   - body: runs with the database, which is dropped afterwards.
-    package static func with(migrated: Bool = true, _ body: @Sendable (Ledger) async throws -> Void) async throws {
+    package static func with(
+        migrated: Bool = true, isAlone: Bool = false, _ body: @Sendable (Ledger) async throws -> Void
+    ) async throws {
+        let semaphore = isAlone ? quietServer : sharedServer
         await semaphore.wait()
         defer { semaphore.signal() }
-        try await TestStack.shared().withDatabase(migrated: migrated) { url in
+        let stack = try await isAlone ? TestStack.quiet.value : TestStack.shared()
+        try await stack.withDatabase(migrated: migrated) { url in
             var configuration = FleetStore.keyed(try PostgresConfiguration(url: url).patient)
             configuration.poolSize = 8
             try await withPool(configuration) { pool in
@@ -35,7 +41,8 @@ package struct Ledger: Sendable {
     }
 
     /// Limits how many test databases exist at the same time, because the server's connections are limited.
-    private static let semaphore = TestSemaphore(3)
+    private static let sharedServer = TestSemaphore(3)
+    private static let quietServer = TestSemaphore(1)
 }
 
 // MARK: Steps and checks of tests

@@ -24,8 +24,8 @@ package struct PullLedger: Sendable {
     package static let plugins = PullPlugins(
         choosers: [SessionTask.chooser(affinityWait: affinityWait)], members: [SessionsFeature().pullMembers])
 
-    package static func with(_ body: @Sendable (PullLedger) async throws -> Void) async throws {
-        try await Ledger.with { ledger in
+    package static func with(isAlone: Bool = false, _ body: @Sendable (PullLedger) async throws -> Void) async throws {
+        try await Ledger.with(isAlone: isAlone) { ledger in
             let store = ledger.store
             // A claim stops picking tasks after a second, and would return fewer on a slow machine.
             try await ledger.pool.script(

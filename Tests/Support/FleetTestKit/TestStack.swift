@@ -2,7 +2,6 @@ import AMQPClient
 import AllFeatures
 import Dispatch
 import FleetHost
-import FleetStack
 import FleetStore
 import Foundation
 import LabTestKit
@@ -10,6 +9,8 @@ import Logging
 import PostgresClient
 import Synchronization
 import TestSupport
+
+@testable import FleetStack
 
 /// The broker and the database that all tests of this process share.
 package struct TestStack: Sendable {
@@ -59,6 +60,18 @@ package struct TestStack: Sendable {
                 own: nil)
         }
         return try await start("shared")
+    }
+
+    /// The shared broker, with a second database server. See ``Ledger/with(migrated:isAlone:_:)``, which lets one test use it at a time.
+    static let quiet = Task { () async throws -> TestStack in
+        let (shared, directory) = (try await TestStack.shared(), temporaryDirectory("quiet"))
+        OwnStacks.willStart(in: directory)
+        // Autovacuum would add its own blocks to the counts, and replace the plans at a random moment.
+        let server = try await PrivateDatabase.start(
+            .init(directory: "\(directory)/database", settings: ["autovacuum": "off", "fsync": "off"]))
+        return try TestStack(
+            amqpURL: shared.amqpURL, managementURL: shared.managementURL, brokerMetricsURL: shared.brokerMetricsURL,
+            databaseURL: server.url, own: nil)
     }
 
     private init(
