@@ -18,7 +18,8 @@ WORKDIR /build
 
 # The build directory is a cache mount, because with a separate layer SwiftPM would compile the dependencies again after each
 # change. The tests and one example are copied because Package.swift names them. Only debug information is stripped: profiles
-# need the function names.
+# need the function names. Without SWIFT_DETERMINISTIC_HASHING, SwiftPM passes the traits in a random order, and so it often compiles
+# all our modules again.
 COPY Package.swift ./
 COPY packaging/licenses packaging/
 COPY Plugins Plugins
@@ -26,7 +27,7 @@ COPY Sources Sources
 COPY Tests Tests
 COPY docs/examples/export/Sources docs/examples/export/Sources
 RUN --mount=type=cache,target=/build/.build,sharing=locked \
-    swift build -c release --explicit-target-dependency-import-check error --product gaia \
+    SWIFT_DETERMINISTIC_HASHING=1 swift build -c release --explicit-target-dependency-import-check error --product gaia \
  && install -D .build/release/gaia /out/gaia \
  && strip --strip-debug /out/gaia \
  && packaging/licenses .build/checkouts swift /out/licenses
