@@ -134,8 +134,10 @@ def rolling(system: Compose, jobs: int) -> None:
         with start_roll(GAIA_WORKER_PARK_S="invalid") as roll:
             wait_until("the end of the roll", lambda: roll.poll() is not None, ROLL_SECONDS_MAX)
         left = system.run("ps", "--all", "--quiet", "worker").split()
-        if roll.returncode != 1 or sorted(left) != sorted(old) or len(system.ready("worker")) != len(old):
+        if roll.returncode != 1 or sorted(left) != sorted(old):
             raise Failure(f"the roll to a broken release ended with {roll.returncode}, and left {left} of {old}")
+        if (healthy := len(system.ready("worker"))) != len(old):
+            raise Failure(f"after the roll to a broken release, {healthy} of the {len(old)} old workers are healthy")
         say("docker/roll removed the broken container and kept the old ones")
 
     system.environment["GAIA_WORKER_RELEASE"] = OLD
