@@ -51,7 +51,7 @@ def long_run() -> bool:
 def chaos(name: str, options: str, with_python: bool = False) -> bytes | None:
     """Prints the output of one run, with its name before each line. If the run fails, returns its last lines."""
     arguments = [str(LAB), "chaos", "run", *options.split(), *(["--python", str(PYTHON)] if with_python else [])]
-    environment = {**os.environ, "PYTHONPATH": f"{ROOT}/clients/python/src:{ROOT}/clients/python/tests"}
+    environment = {**os.environ, "PYTHONPATH": f"{ROOT}/clients/python/src:{ROOT}/Tests/Support/Python"}
     last_lines: deque[bytes] = deque(maxlen=50)
     with subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environment) as process:
         assert process.stdout

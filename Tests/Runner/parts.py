@@ -49,17 +49,19 @@ def all_parts(is_long: bool) -> dict[str, Part]:
     planting = ["Tests/Model/test", "plant", "--bugs", variable("GAIA_TEST_BUGS", "100"), "--only", variable("GAIA_TEST_BUG", "")]
     guides = [TUTORIAL, HELLO] if is_long else [HELLO]
     fuzzing = {"GAIA_TEST_LONG": "1", "GAIA_FUZZ_SECONDS": variable("GAIA_FUZZ_SECONDS", "60")}
+    docs = python_tests("docs/tools", "--numprocesses=3", "--dist=loadfile")
     engine, subsystems, features = ["Drivers", "Engine"], ["Subsystems"], ["Web", "Host", "Features"]
     parts = [
         Part("lint", lint()),
-        Part("sql", [Command(["Tools/sqlgen/test"])]),
+        Part("sql", [python_tests("Tools/sqlgen")]),
         Part("runner", [in_runner("pytest", "-q", "-p", "no:cacheprovider", PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")]),
         # It reads the plan of the last build, so it runs before the parts that build other packages.
         Part("api", [Command(step("document-api"))]),
-        Part("python", [Command(["clients/python/test"])]),
+        Part("python", [python_tests("clients/python/tests", "--numprocesses=3")]),
+        Part("product", [python_tests("Tests/Product", "--numprocesses=3")]),
         Part("model", [Command(["Tests/Model/test", "--histories", histories])]),
         Part("upgrade", [Command(["Tests/Upgrade/test"])]),
-        Part("docs", [*(Command(step("build-dependent", package)) for package in guides), Command(["docs/tools/test"])]),
+        Part("docs", [*(Command(step("build-dependent", package)) for package in guides), docs]),
         Part("browser", [swift_tests(5, "--filter", BROWSER_TESTS)]),
         Part("parsers", [swift_tests(4, "--filter", PARSER_TESTS)]),
         Part("simulation", [swift_tests(2, "--filter", SIMULATION_TESTS)]),
@@ -102,6 +104,10 @@ def examples() -> list[Command]:
         Command(step("build-hummingbird")),
         swift_tests(4, "--filter", "HummingbirdGuideTests", GAIA_TEST_SHOP=str(BUILD / "versioned/shop/.build/debug/shop")),
     ]
+
+
+def python_tests(*arguments: str) -> Command:
+    return Command([ROOT / "Tests/pytest", *arguments])
 
 
 def in_runner(module: str, *arguments: str | Path, **environment: str) -> Command:

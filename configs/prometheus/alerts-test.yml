@@ -1,6 +1,6 @@
 # For `promtool test rules`. Each alert is tested just before and just after it fires. Other series in a test are near misses,
 # which must stay silent.
-# clients/python/tests/test_alerts.py tests them from their causes.
+# Tests/Product/test_alerts.py tests them from their causes.
 rule_files: [alerts.yml]
 evaluation_interval: 30s
 group_eval_order: [gaia-records, gaia-decisions, gaia-jobs, gaia-processes, gaia-warnings]

@@ -19,7 +19,7 @@ package struct ChaosOptions: ParsableArguments, Sendable {
     @Option(
         help: ArgumentHelp(
             "Replace one pull worker with two of the Python package. This Python needs urllib3 and pydantic.",
-            discussion: "PYTHONPATH must have clients/python/src and clients/python/tests. ./gaia sets it.",
+            discussion: "PYTHONPATH must have clients/python/src and Tests/Support/Python. ./gaia sets it.",
             valueName: "path"))
     var python: String?
     @Option(help: "The number of jobs.")

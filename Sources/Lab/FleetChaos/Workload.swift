@@ -26,7 +26,7 @@ struct Workload: Sendable {
         case novel
         /// Has an effect, and enqueues three jobs and a last one that waits for them.
         case parent
-        /// The unruly jobs, which only Python workers run. See clients/python/tests/chaos_worker.py.
+        /// The unruly jobs, which only Python workers run. See Tests/Support/Python/chaos_worker.py.
         case hang, leak, crash
 
         var isPulled: Bool { [Kind.pulled, .task, .hang, .leak, .crash].contains(self) }

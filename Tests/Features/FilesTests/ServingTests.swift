@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-/// Getting and putting files is tested from outside, in clients/python/tests/test_files.py.
+/// Getting and putting files is tested from outside, in Tests/Product/test_files.py.
 @Suite("Files in a browser", .timeLimit(.minutes(30)))
 struct ServingTests {
     private static let script = "localStorage.ran = 1"

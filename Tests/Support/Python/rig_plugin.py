@@ -1,4 +1,4 @@
-"""A real fleet with a virtual host and a database of its own. Each test gets its own subsystem."""
+"""What `Tests/pytest` gives each test: the marker `long`, a time limit, and a real fleet in which it has its own subsystem."""
 
 import os
 from collections.abc import Iterator
@@ -7,9 +7,19 @@ from pathlib import Path
 import pytest
 from rig import Rig, Servers, private_servers
 
+LIMIT_SECONDS = 600
+LONG_LIMIT_SECONDS = 3600
+
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "long: only `./gaia test --long` runs it, which sets GAIA_TEST_LONG")
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Gives each test a time limit, so that one that hangs fails with its name and its stack."""
+    for item in items:
+        if not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(LONG_LIMIT_SECONDS if item.get_closest_marker("long") else LIMIT_SECONDS))
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

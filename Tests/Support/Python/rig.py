@@ -21,6 +21,7 @@ from gaia_fleet import Fleet, Handle
 T = TypeVar("T")
 Process = subprocess.Popen[bytes]
 ROOT = Path(__file__).parents[3]
+HANDLERS = ROOT / "clients/python/tests"
 PATIENCE = 120
 SHORT_LEASE_MS = 24_000
 _reservations = contextlib.ExitStack()
@@ -187,7 +188,7 @@ class Rig:
         own = {"GAIA_URL": self.worker_url, "GAIA_TOKEN": self.servers.token}
         return self.servers.plain | own | {"TEST_SUBSYSTEM": self.subsystem, "TEST_FOLDER": str(self.folder)}
 
-    def worker(self, *options: str, fleet: str = "handlers:fleet", folder: Path = Path(__file__).parent) -> Process:
+    def worker(self, *options: str, fleet: str = "handlers:fleet", folder: Path = HANDLERS) -> Process:
         """It has one process, unless the options say otherwise."""
         command = [sys.executable, "-m", "gaia_fleet", "worker", fleet, "--processes=1", *options]
         process = self.processes.start(command, self.environment, folder)
