@@ -3,7 +3,7 @@
 # Built from docker/Dockerfile. Without a tag, it has the chart's appVersion.
 image:
   repository: gaia-fleet
-  # tag: 0.1.0
+  # tag: 0.2.0
   # pullPolicy: Always
 
 # Write no password into a URL, and no other secret into these values. Each is in a Secret of yours.

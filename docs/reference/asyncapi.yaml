@@ -7,7 +7,7 @@ info:
     is the schema of a message's AMQP properties. `x-queues` lists the fleet's queues, each with its exchanges and binding keys. Lengths
     count bytes of UTF-8. Ignore members and headers that you do not know.
   x-internal-exchanges: [gaia.unroutable]
-  version: 0.1.0
+  version: 0.2.0
 servers:
   broker: {host: 'localhost:5672', protocol: amqp, protocolVersion: 0.9.1, description: The RabbitMQ in the setting `amqp.url`.}
 defaultContentType: application/json

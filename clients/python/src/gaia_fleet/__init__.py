@@ -81,7 +81,7 @@ from .job_types import JobFunction, JobType
 from .marks import CommandName, CredentialName, ReadPath, WritePath
 from .options import NewJob, Options, Schedule, always, on_failure
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 __all__ = [
     "Busy", "CallFailed", "Cancelled", "CommandName", "CredentialName", "Failure", "Fleet", "FleetError", "Handle", "Hooks",
     "Job", "JobError", "JobFacts", "JobFunction", "JobType", "NewJob", "Options", "PlainJob", "ReadPath", "Rules", "Run",
