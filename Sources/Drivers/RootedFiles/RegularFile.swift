@@ -51,6 +51,28 @@ package struct RegularFile: ~Copyable, Sendable {
         }
     }
 
+    /// Writes at the end, also if another program has just moved it. From now on, each write to this open file does that.
+    /// After an error, such as a full disk, it takes back what it has written, unless other bytes follow already.
+    ///
+    /// - Returns: the offset of the first byte.
+    package func append(_ bytes: [UInt8]) throws(FileError) -> Int64 {
+        try checked("\(path)") { fcntl(descriptor.number, F_SETFL, O_APPEND) }
+        var (start, count) = (Int64(0), 0)
+        do {
+            while count < bytes.count {
+                let written = try checked("\(path)") {
+                    bytes[count...].withUnsafeBytes { Glibc.write(descriptor.number, $0.baseAddress, $0.count) }
+                }
+                if count == 0 { start = Int64(lseek(descriptor.number, 0, SEEK_CUR)) - Int64(written) }
+                count += written
+            }
+        } catch {
+            if count > 0, try status().bytes == start + Int64(count) { try truncate(to: start) }
+            throw error
+        }
+        return start
+    }
+
     package func truncate(to bytes: Int64) throws(FileError) {
         try checked("\(path)") { ftruncate(descriptor.number, off_t(bytes)) }
     }

@@ -81,7 +81,7 @@ extension AppendParameters {
         let journal = try await Self.retryLoop(isHopeless: { ($0 as? FileError)?.reason != .busy }) {
             try await files.roots.files(for: context).inDirectory(path, for: .writing, lack: Self.bucketsLack) {
                 roots, path in
-                try open(path, in: roots, files, context)
+                try open(path, for: content, in: roots, files, context)
             }
         }
         func output(_ entry: AppendJournal.Entry, _ bytes: Int64, repeated: Bool) -> AppendOutput {
@@ -97,19 +97,19 @@ extension AppendParameters {
         }
         try await context.confirmClaim()
         return try await files.threads.run {
-            let entry = try journal.use { try $0.append(content) }
+            let entry = try journal.use { try $0.append() }
             return output(entry, entry.offset + entry.count, repeated: false)
         }
     }
 
     private func open(
-        _ path: RootedPath, in roots: FileRoots, _ files: FileAccess, _ context: JobContext
+        _ path: RootedPath, for content: [UInt8], in roots: FileRoots, _ files: FileAccess, _ context: JobContext
     ) throws -> StepState<AppendJournal> {
         guard let name = path.name else { throw FileError(.isDirectory, "\(path)", "is the root itself") }
         let directory = try roots.parent(of: path, for: .writing, creating: parents ?? false)
         guard
             let journal = try AppendJournal.open(
-                name, key: context.key, in: directory, mode: try FileParameters.mode(mode) ?? 0o640,
+                name, for: content, key: context.key, in: directory, mode: try FileParameters.mode(mode) ?? 0o640,
                 creates: create ?? true, files.settings)
         else { throw FileError(.busy, "\(path)", "is locked: another job is appending to it") }
         return StepState(journal)

@@ -1,55 +1,48 @@
 import Digests
 import RootedFiles
 
-/// Makes appending idempotent. Next to the file is a journal, in which each job records where its bytes go before it writes
-/// them.
+/// Makes appending idempotent. Next to the file is a journal, in which each job records its bytes before it writes them.
 ///
 /// ```
-///  lock the journal ──▶ repair: the newest entry's bytes are incomplete? its writer died: truncate them, void the entry
-///        ──▶ this key has an entry? its bytes are in the file: done
-///        ──▶ (the caller confirms its claim) ──▶ write and sync the entry ──▶ write and sync the bytes
+///  lock the journal ──▶ an unfinished append? its writer died: if the file ends in the middle of its bytes, add the rest
+///        ──▶ this key has an entry? its bytes were appended: done
+///        ──▶ (the caller confirms its claim) ──▶ sync the entry with a copy of the bytes ──▶ sync the bytes ──▶ drop the copy
 /// ```
 ///
-/// The journal is a ring of ``FileSettings/appendEntriesMax`` entries of 64 bytes. So a repeat is detected unless more than that
-/// many other jobs have appended to the file in the meantime. Entries contain the file's inode; those of a replaced file are
-/// ignored. The lock is an flock, which the kernel releases when its process dies, so a dead writer blocks nobody.
+/// Other jobs and programs can shorten or replace the file at any time, and a new file can get the inode of an old one. So neither a
+/// size nor an inode shows who has written the end of a file, and a repair never removes anything.
+///
+/// The lock is an flock, which the kernel releases when its process dies, so a dead writer blocks nobody.
 struct AppendJournal: ~Copyable, Sendable {
+    typealias Entry = AppendRing.Entry
+
     static let prefix = RootedFiles.reservedPrefix + "append-"
-    static let entryBytes = 64
-    private static let keyDigits = 32
 
-    /// A journal entry: where the bytes of one job are.
-    struct Entry: Equatable {
-        var offset: Int64
-        /// 0 if the entry is void.
-        var count: Int64
-        var inode: UInt64
-        /// Counts up from 1.
-        var number: UInt64
-    }
-
-    private let journal: RegularFile
+    private var ring: AppendRing
     private let target: RegularFile
     private let key: [UInt8]
-    private let entriesMax: Int
+    private let content: [UInt8]
     /// The entry of this job, if an earlier attempt has appended its bytes.
-    let present: Entry?
-    private let newest: Entry?
+    private(set) var present: Entry?
 
     /// Opens and locks the journal, and repairs what a dead writer left behind.
     ///
     /// - Returns: nil if another process is appending.
     static func open(
-        _ name: String, key: String, in directory: borrowing RootedDirectory, mode: UInt32, creates: Bool,
-        _ settings: FileSettings
+        _ name: String, for content: [UInt8], key: String, in directory: borrowing RootedDirectory, mode: UInt32,
+        creates: Bool, _ settings: FileSettings
     ) throws -> AppendJournal? {
-        var journal = try directory.file(Self.name(of: name), .creating(mode: 0o600))
-        guard try journal.tryLock() else { return nil }
+        var file = try directory.file(Self.name(of: name), .creating(mode: 0o600))
+        guard try file.tryLock() else { return nil }
+        let ring = try AppendRing(file, entriesMax: settings.appendEntriesMax)
         // While holding the lock, so that only one of two concurrent jobs creates the file.
         let isMade = try creates && directory.status(name) == nil
         let target = try directory.file(name, isMade ? .creating(mode: mode) : .writing)
         if isMade { try directory.sync() }
-        return try AppendJournal(journal, target, key: key, entriesMax: settings.appendEntriesMax)
+        let digits = Array(Digest.sha256(key).utf8.prefix(AppendRing.keyDigits))
+        var journal = AppendJournal(ring: ring, target: target, key: digits, content: content)
+        try journal.repair()
+        return journal
     }
 
     /// The name of a file's journal.
@@ -58,99 +51,49 @@ struct AppendJournal: ~Copyable, Sendable {
         return prefix + digest.prefix(24)
     }
 
-    private init(
-        _ journal: consuming RegularFile, _ target: consuming RegularFile, key: String, entriesMax: Int
-    ) throws {
-        let digits = Array(Digest.sha256(key).utf8.prefix(Self.keyDigits))
-        let status = try target.status()
-        var found = try Self.find(digits, inode: status.inode, in: journal, entriesMax: entriesMax)
-        if let newest = found.newest, newest.count > 0, status.bytes < newest.offset + newest.count {
-            // If another program truncated the file before these bytes, there is nothing to remove.
-            if status.bytes > newest.offset { try target.truncate(to: newest.offset) }
-            found.newest?.count = 0
-            if found.own?.number == newest.number { found.own = nil }
-            try Self.writeCount(0, of: newest, to: journal, entriesMax: entriesMax)
-        }
-        present = found.own
-        newest = found.newest
-        self.key = digits
-        self.entriesMax = entriesMax
-        self.journal = journal
-        self.target = target
-    }
-
     func bytes() throws -> Int64 { try target.status().bytes }
+
+    /// Records that this job is about to append its bytes.
+    mutating func begin() throws -> Entry {
+        let status = try target.status()
+        return try ring.begin(content, of: key, offset: status.bytes, inode: status.inode)
+    }
 
     /// Appends the bytes of this job.
     ///
     /// - Returns: where they are.
-    func append(_ bytes: [UInt8]) throws -> Entry {
-        let status = try target.status()
-        let entry = Entry(
-            offset: status.bytes, count: Int64(bytes.count), inode: status.inode,
-            number: (newest?.number ?? 0) + 1)
-        try Self.write(entry, of: key, to: journal, entriesMax: entriesMax)
-        // Otherwise a crash could keep the bytes but lose their entry. Then a repeat would append them again.
-        try journal.sync()
-        do {
-            try bytes.withUnsafeBytes { try target.write($0, at: entry.offset) }
-        } catch {
-            // Most likely the disk is full. The next job that opens the journal voids the entry.
-            try target.truncate(to: entry.offset)
-            throw error
-        }
+    mutating func append() throws -> Entry {
+        var entry = try begin()
+        // If this fails, the next job that opens the journal voids the entry.
+        entry.offset = try target.append(content)
         try target.sync()
+        try ring.write(entry)
+        try ring.finish()
         return entry
     }
-}
 
-// MARK: Binary format of entries
-
-/// Key, offset, count, inode, number. The numbers are big-endian.
-extension AppendJournal {
-    /// The newest entry of a file, and the valid entry of a key.
-    private static func find(
-        _ key: [UInt8], inode: UInt64, in journal: borrowing RegularFile, entriesMax: Int
-    ) throws -> (newest: Entry?, own: Entry?) {
-        let bytes = try journal.read(at: 0, count: entriesMax * entryBytes)
-        return bytes.withUnsafeBytes { bytes in
-            var (newest, own): (Entry?, Entry?) = (nil, nil)
-            for start in stride(from: 0, through: bytes.count - entryBytes, by: entryBytes) {
-                func number(_ index: Int) -> UInt64 {
-                    UInt64(
-                        bigEndian: bytes.loadUnaligned(fromByteOffset: start + keyDigits + 8 * index, as: UInt64.self))
-                }
-                guard number(2) == inode, number(3) > 0 else { continue }
-                let entry = Entry(
-                    offset: Int64(clamping: number(0)), count: Int64(clamping: number(1)), inode: inode,
-                    number: number(3))
-                if entry.number > newest?.number ?? 0 { newest = entry }
-                let isOwn = key.indices.allSatisfy { bytes[start + $0] == key[$0] }
-                if isOwn && entry.count > 0 { own = entry }
-            }
-            return (newest, own)
+    private mutating func repair() throws {
+        let inode = try target.status().inode
+        if let (entry, bytes) = try ring.unfinished(), try !complete(bytes, at: entry.offset) { try ring.void(entry) }
+        try ring.finish()
+        // A journal of release 0.1.0 has no copy of unfinished bytes, so only the job that has them can add the rest.
+        if let newest = ring.newest(of: inode), newest.count > 0, try bytes() - newest.count < newest.offset {
+            if try newest.key != key || !complete(content, at: newest.offset) { try ring.void(newest) }
+        }
+        // The inode finds the append in a file that was edited since, and the bytes find it in a restored copy.
+        present = try ring.entries(of: key).first {
+            try $0.inode == inode || target.read(at: $0.offset, count: content.count) == content
         }
     }
 
-    private static func write(
-        _ entry: Entry, of key: [UInt8], to journal: borrowing RegularFile, entriesMax: Int
-    ) throws {
-        var bytes = key
-        for number in [UInt64(entry.offset), UInt64(entry.count), entry.inode, entry.number] {
-            withUnsafeBytes(of: number.bigEndian) { bytes.append(contentsOf: $0) }
-        }
-        try bytes.withUnsafeBytes { try journal.write($0, at: position(of: entry, entriesMax)) }
-    }
-
-    private static func writeCount(
-        _ count: Int64, of entry: Entry, to journal: borrowing RegularFile, entriesMax: Int
-    ) throws {
-        try withUnsafeBytes(of: count.bigEndian) {
-            try journal.write($0, at: position(of: entry, entriesMax) + Int64(keyDigits) + 8)
-        }
-    }
-
-    private static func position(of entry: Entry, _ entriesMax: Int) -> Int64 {
-        Int64((entry.number - 1) % UInt64(entriesMax)) * Int64(entryBytes)
+    /// Adds the rest of `bytes` if the file ends with their beginning, at this offset.
+    ///
+    /// - Returns: whether the file now has all of them there.
+    private func complete(_ bytes: [UInt8], at offset: Int64) throws -> Bool {
+        let written = try target.read(at: offset, count: bytes.count)
+        guard !written.isEmpty, bytes.starts(with: written) else { return false }
+        _ = try target.append(Array(bytes[written.count...]))
+        try target.sync()
+        return true
     }
 }

@@ -54,17 +54,84 @@ struct AppendTests {
         #expect(try text == "before\nx")
     }
 
-    @Test("Incomplete data of a dead writer is truncated, and its job can try again")
-    func repair() async throws {
+    /// Leaves what a writer leaves that dies after `count` bytes.
+    private func die(appending content: String, key: String, after count: Int) throws {
+        let roots = try FileRoots([FileRoot(name: "data", directory: fixture.at("root"))])
+        let directory = try roots.parent(of: RootedPath("data:log"), for: .writing, creating: false)
+        var journal = try AppendJournal.open(
+            "log", for: Array(content.utf8), key: key, in: directory, mode: 0o640, creates: true, FileSettings())
+        _ = try journal?.begin()
+        try fixture.write(text + content.prefix(count), to: "root/log")
+    }
+
+    @Test("The next job completes the bytes of a dead writer, whose repeat then adds nothing", arguments: 1...4)
+    func repair(written: Int) async throws {
         _ = try await append("one\n", key: "1")
-        _ = try await append("two\n", key: "2")
-        // As if the machine had crashed while the second job was writing.
-        try #require(truncate(fixture.at("root/log"), 6) == 0)
-        #expect(try await append("three\n", key: "3").offset == 4)
-        #expect(try text == "one\nthree\n")
-        #expect(try await !append("two\n", key: "2", token: 2).repeated)
+        try die(appending: "two\n", key: "2", after: written)
+        #expect(try await append("three\n", key: "3").offset == 8)
+        #expect(try await append("two\n", key: "2", token: 2).repeated)
         #expect(try await append("three\n", key: "3", token: 2).repeated)
-        #expect(try text == "one\nthree\ntwo\n")
+        #expect(try text == "one\ntwo\nthree\n")
+    }
+
+    @Test("A writer that died before its first byte appends in its next attempt", arguments: ["", "by hand\n"])
+    func notBegun(added: String) async throws {
+        _ = try await append("one\n", key: "1")
+        try die(appending: "two\n", key: "2", after: 0)
+        try fixture.write("one\n" + added, to: "root/log")
+        _ = try await append("three\n", key: "3")
+        #expect(try await !append("two\n", key: "2", token: 2).repeated)
+        #expect(try text == "one\n\(added)three\ntwo\n")
+    }
+
+    @Test("What another program writes after a writer has died stays", arguments: ["x", "one\nty", "one\ntwX\n"])
+    func editedAfterDeath(edited: String) async throws {
+        _ = try await append("one\n", key: "1")
+        try die(appending: "two\n", key: "2", after: 2)
+        try fixture.write(edited, to: "root/log")
+        #expect(try await !append("two\n", key: "2", token: 2).repeated)
+        #expect(try text == edited + "two\n")
+    }
+
+    @Test("A file that was shortened between two appends keeps what it has", arguments: 0..<12)
+    func shortened(size: Int) async throws {
+        _ = try await append("one\n", key: "1")
+        _ = try await append("two\nsix\n", key: "2")
+        try #require(truncate(fixture.at("root/log"), off_t(size)) == 0)
+        _ = try await append("three\n", key: "3")
+        #expect(try text == "one\ntwo\nsix\n".prefix(size) + "three\n")
+    }
+
+    @Test(
+        "A file that was replaced between two appends keeps what it has, also if it has the old inode", arguments: 1...4
+    )
+    func rewritten(writes: Int) async throws {
+        _ = try await append("a long first line\n", key: "1")
+        for number in 1...writes {
+            _ = try await fixture.text(WriteParameters(path: "data:log", content: "v\(number)\n"), key: "w\(number)")
+        }
+        _ = try await append("last\n", key: "2")
+        #expect(try text == "v\(writes)\nlast\n")
+    }
+
+    @Test("A repeat adds nothing to a restored copy of the file")
+    func restored() async throws {
+        _ = try await append("one\n", key: "1")
+        try FileManager.default.copyItem(atPath: fixture.at("root/log"), toPath: fixture.at("root/copy"))
+        try #require(rename(fixture.at("root/copy"), fixture.at("root/log")) == 0)
+        #expect(try await append("one\n", key: "1", token: 2).repeated)
+        #expect(try text == "one\n")
+    }
+
+    @Test("A journal in an unknown format is refused, and nothing changes")
+    func unknownFormat() async throws {
+        _ = try await append("one\n", key: "1")
+        let journal = "root/\(AppendJournal.name(of: "log"))"
+        try fixture.write("gaia append journal 2\n", to: journal)
+        let failure = await #expect(throws: JobFailure.self) { try await append("two\n", key: "2") }
+        #expect(failure?.message.contains("gaia append journal 2") == true)
+        #expect(try text == "one\n")
+        #expect(try fixture.text(journal) == "gaia append journal 2\n")
     }
 
     @Test("If the file was replaced, old journal entries do not count")
@@ -100,7 +167,7 @@ struct AppendTests {
         #expect(try await !append(0, token: 2).repeated)
         let journal = try #require(try fixture.names().first { $0.hasPrefix(".gaia-append-") })
         let bytes = try Data(contentsOf: URL(filePath: fixture.at("root/\(journal)"))).count
-        #expect(bytes == 50 * AppendJournal.entryBytes)
+        #expect(bytes == 50 * AppendRing.entryBytes)
     }
 
     @Test("The file cannot grow beyond its limit")
