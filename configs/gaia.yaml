@@ -401,7 +401,7 @@ memory:
 
 # Data about learners. Use the same values for all workers and for gaia web.
 usability:
-  # Whether the events of learners are kept in the table usability.event. Detection also works without them.
+  # Whether the events of learners are kept for the view usability.events. Detection also works without them.
   metrics: true
   # Whether the fleet looks for learners who struggle. Without it, only a request for help raises an alert.
   detection: true

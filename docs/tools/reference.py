@@ -216,9 +216,10 @@ def states_page() -> Blocks:
     yield "A job that was sent as a message is unknown to both until a worker has received it."
     yield table(states[0], ([code(name), meaning] for name, meaning in states[1:]))
     yield "## Reasons for waiting"
-    yield "For a job that is `scheduled` or `retrying`, the column `waits_for` of `gaia.job` has the reason."
-    yield table(reasons[0], ([code(name), meaning] for name, meaning in reasons[1:]))
-    yield "Without a time limit, `not_before` is `infinity`. For `jobs`, `gaia job list` shows `waiting` or `blocked`."
+    yield "For a job that is `scheduled` or `retrying`, the member `wait` of `gaia job show KEY --json` has the reason."
+    waits = {"null": "absent", "jobs": code("waiting", "blocked"), "step": code("sleeping", "awaiting-signal", "awaiting-call")}
+    yield table(["wait", reasons[0][1]], ([waits[name], meaning] for name, meaning in reasons[1:]))
+    yield "`gaia job list --state` takes these words too."
     yield "A `queued` job can also wait in the [backlog](../how-to/backlog.md): for its group, a limit or a free slot."
     yield "A paused job stays `queued` too."
     yield "## Transitions"

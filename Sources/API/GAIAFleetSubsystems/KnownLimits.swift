@@ -7,5 +7,6 @@ extension SubsystemFactory {
     ///
     /// The script counts as functions, because `gaia migrate` runs those again when they have changed.
     package static let builtInSchema = Schema(
-        name: "subsystems", tables: EmbeddedText.sign_in_tables_sql, functions: [EmbeddedText.known_limits_sql])
+        name: "subsystems", tables: EmbeddedText.sign_in_tables_sql,
+        functions: [EmbeddedText.known_limits_sql, EmbeddedText.sign_in_views_sql])
 }

@@ -71,7 +71,7 @@ package struct Schema: Sendable {
             Text.cancelling_functions_sql, Text.rescue_functions_sql,
             Text.people_functions_sql,
             Text.roots_functions_sql,
-            Text.grants_functions_sql, Text.senders_functions_sql,
+            Text.grants_functions_sql, Text.senders_functions_sql, Text.role_views_functions_sql,
             Text.locks_functions_sql,
             Text.limits_functions_sql,
             Text.history_functions_sql,

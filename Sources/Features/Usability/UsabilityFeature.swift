@@ -107,5 +107,5 @@ package struct UsabilityFeature: Feature {
 extension Schema {
     static let usability = Schema(
         name: "usability", namespace: "usability", tables: EmbeddedText.tables_sql,
-        functions: [EmbeddedText.functions_sql])
+        functions: [EmbeddedText.functions_sql, EmbeddedText.views_sql])
 }

@@ -19,7 +19,7 @@ package struct UsabilitySettings: SettingGroup {
     package static let settings: [Setting<UsabilitySettings>] = [
         .flag(
             "usability.metrics", \.keepsMetrics,
-            "Whether the events of learners are kept in the table usability.event. Detection also works without them."),
+            "Whether the events of learners are kept for the view usability.events. Detection also works without them."),
         .flag(
             "usability.detection", \.detects,
             "Whether the fleet looks for learners who struggle. Without it, only a request for help raises an alert."),
