@@ -54,14 +54,14 @@ struct AppendRing: ~Copyable, Sendable {
     /// The entries of a key that are not void.
     func entries(of key: [UInt8]) -> [Entry] {
         let lead = key.withUnsafeBytes { UInt64(bigEndian: $0.loadUnaligned(as: UInt64.self)) }
-        return slots.filter { number(at: $0 * Self.entryBytes) == lead }.map(entry(in:))
+        return slots.filter { number(at: $0 * Self.entryBytes) == lead }.map { entry(in: $0) }
             .filter { $0.key == key && $0.count > 0 }
     }
 
     /// The newest entry with this inode. If there is none, as in a restored copy, the newest of all.
     func newest(of inode: UInt64? = nil) -> Entry? {
         let own = slots.filter { field(2, in: $0) == inode }
-        return (own.isEmpty ? Array(slots) : own).max { field(3, in: $0) < field(3, in: $1) }.map(entry(in:))
+        return (own.isEmpty ? Array(slots) : own).max { field(3, in: $0) < field(3, in: $1) }.map { entry(in: $0) }
     }
 
     /// The append that was begun and not finished, with its bytes.
