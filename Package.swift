@@ -278,6 +278,7 @@ let package = Package(
         drivers.library("PortableC", ["CPlatform"]),
         drivers.library("Credentials"),
         drivers.library("Digests", ["CCrypto"]),
+        drivers.library("StoredFormats", []),
         drivers.library("TextEncodings"),
         drivers.library("SystemThreads", ["DurationText", "PortableC", deque]),
         drivers.library("Spawning", ["CLinux", "SystemThreads"]),
@@ -287,7 +288,7 @@ let package = Package(
         drivers.library("CurlClient", ["CCurl", "AddressPolicy", "SystemThreads", deque, heap]),
         drivers.library("RootedFiles", ["CFiles", "Digests", "SystemThreads", deque]),
         drivers.library("ObjectStore", ["CLibXML", "CurlClient", "Digests"], isTestable: true),
-        drivers.library("Roots", ["Digests", "ObjectStore", "RootedFiles", "SystemThreads"]),
+        drivers.library("Roots", ["Digests", "ObjectStore", "RootedFiles", "StoredFormats", "SystemThreads"]),
         drivers.library("ProcessRunner", ["CLinux", "Spawning", "SystemThreads"], isTestable: true),
 
         drivers.tests("AddressPolicyTests", ["AddressPolicy"]),
@@ -555,7 +556,7 @@ let package = Package(
             "FleetOperations",
             process + hummingbird + [
                 "CurlClient", "Digests", "FleetConfiguration", "FleetDispatcher", "FleetDoctor", "FleetHost",
-                "FleetPages",
+                "FleetPages", "StoredFormats",
                 "FleetStatus", "FleetWeb", "GAIAFleetClient",
             ]),
 

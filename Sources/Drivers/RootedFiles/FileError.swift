@@ -36,6 +36,8 @@ package struct FileError: Error, Sendable, Equatable, CustomStringConvertible {
         case unsupported = "unsupported"
         /// The store of a bucket does not answer, or does not accept the worker's settings.
         case storeUnavailable = "store-unavailable"
+        /// One of the fleet's own files is in a format that this program does not read. A newer worker may.
+        case unknownFormat = "unknown-format"
         /// Any other error of the operating system, such as a broken disk.
         case system = "system"
     }
@@ -65,7 +67,7 @@ package struct FileError: Error, Sendable, Equatable, CustomStringConvertible {
     /// Whether a retry may succeed.
     package var isTransient: Bool {
         switch reason {
-        case .busy, .noSpace, .otherRoot, .storeUnavailable, .system: true
+        case .busy, .noSpace, .otherRoot, .storeUnavailable, .unknownFormat, .system: true
         default: false
         }
     }

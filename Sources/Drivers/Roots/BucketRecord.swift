@@ -1,6 +1,7 @@
 import FoundationEssentials
 import ObjectStore
 import RootedFiles
+import StoredFormats
 
 /// The record of an unfinished write to a bucket. It is the object `.gaia-unfinished/NAME/record`, and the parts are beside it.
 ///
@@ -48,21 +49,29 @@ struct BucketRecord: Sendable {
     let bucket: Bucket
     /// With a closing slash.
     let prefix: String
-    /// As it was last read or written. Nil if there is no record, or it is not ours to understand.
+    /// As it was last read or written. Nil if there is no record, or it is torn.
     private(set) var content: Content?
     /// Nil if there is no record.
     private(set) var version: String?
     private(set) var changedSeconds: Int64 = 0
+    /// The directory with the record and the parts.
+    private let path: RootedPath
 
-    init(_ bucket: Bucket, prefix: String) { (self.bucket, self.prefix) = (bucket, prefix) }
+    init(_ bucket: Bucket, prefix: String, at path: RootedPath) {
+        (self.bucket, self.prefix, self.path) = (bucket, prefix, path)
+    }
 
     private var key: String { prefix + "record" }
 
     /// The record as it is now.
+    ///
+    /// - Throws: ``FileError/Reason/unknownFormat``. Only a record that was read can be replaced, so such a one never is.
     func reread() async throws -> BucketRecord {
-        var record = BucketRecord(bucket, prefix: prefix)
+        var record = BucketRecord(bucket, prefix: prefix, at: path)
         guard let (object, bytes) = try await bucket.get(key) else { return record }
-        record.content = try? JSONDecoder().decode(Content.self, from: Data(bytes))
+        do { record.content = try StoredFormat.decodeUnlessTorn(Content.self, from: bytes) } catch {
+            throw FileError(error, of: path.appending("record"))
+        }
         (record.version, record.changedSeconds) = (object.version, object.modifiedSeconds)
         return record
     }
@@ -134,7 +143,11 @@ extension BucketRoot {
     private var recordsPrefix: String { get throws { try prefix(under: top.appending(HiddenName.unfinished)) } }
 
     func record(for path: RootedPath, by writer: Writer) throws -> BucketRecord {
-        BucketRecord(bucket, prefix: "\(try recordsPrefix)\(writer.writeName(for: path))/")
+        try record(named: writer.writeName(for: path))
+    }
+
+    private func record(named name: String) throws -> BucketRecord {
+        BucketRecord(bucket, prefix: "\(try recordsPrefix)\(name)/", at: top.appending([HiddenName.unfinished, name]))
     }
 
     func create(_ path: RootedPath, _ options: WriteOptions, by writer: Writer) async throws -> any Draft {
@@ -175,7 +188,13 @@ extension BucketRoot {
         try await explaining(top) {
             let page = try await bucket.list(try recordsPrefix, isOneLevel: true, page: after, limit: limit)
             let writes = try await page.prefixes.map(width: 8) { [self] prefix -> UnfinishedWrite? in
-                let record = try await BucketRecord(bucket, prefix: prefix).reread()
+                let name = prefix.utf8Suffix(after: try recordsPrefix, droppingLast: 1)
+                let record: BucketRecord
+                do { record = try await self.record(named: name).reread() } catch let error as FileError
+                    where error.reason == .unknownFormat
+                {
+                    return UnfinishedWrite(refused: error)
+                }
                 if record.version == nil, try await record.objects().isEmpty {
                     // The write has ended, and the store has kept its folder.
                     try await bucket.delete(prefix)

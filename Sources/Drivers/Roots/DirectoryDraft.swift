@@ -1,5 +1,6 @@
 import FoundationEssentials
 import RootedFiles
+import StoredFormats
 
 /// A write to a directory: a temporary file beside the target, and a record that says whose it is.
 ///
@@ -144,6 +145,8 @@ struct DirectoryRecord: Sendable {
     let name: String
     private(set) var content: Content
 
+    private static let bytesMax = 1 << 20
+
     /// - Returns: nil if this process cannot write to the top of the root. Then only the job's next attempt can remove what a crash
     ///   leaves, and the root has no identity, which is reported.
     static func create(
@@ -155,6 +158,8 @@ struct DirectoryRecord: Sendable {
         let record = DirectoryRecord(name: "\(writer.writeName(for: path))-\(writer.token)", content: content)
         do {
             let directory = try root.directories.sharedDirectory(HiddenName.unfinished, in: root.top)
+            // An earlier job with the same key can have left a record, which we replace only if we know its format.
+            _ = try read(record.name, in: directory)
             try directory.removeIfPresent(record.name)
             try record.write(to: try directory.file(record.name, .creating(mode: 0o640)))
             return record
@@ -163,13 +168,23 @@ struct DirectoryRecord: Sendable {
         }
     }
 
-    /// Nil if it does not exist, or is not complete.
+    /// Nil if it does not exist, or is torn.
+    ///
+    /// - Throws: ``FileError/Reason/unknownFormat``.
     static func read(_ name: String, in directory: borrowing RootedDirectory) throws(FileError) -> DirectoryRecord? {
+        let bytes: [UInt8]
         do {
-            let bytes = try directory.file(name).read(at: 0, count: 64 << 10)
-            return (try? JSONDecoder().decode(Content.self, from: Data(bytes))).map { Self(name: name, content: $0) }
+            let file = try directory.file(name)
+            bytes = try file.read(at: 0, count: min(Int(try file.status().bytes), bytesMax))
         } catch  where [.notFound, .denied].contains(error.reason) {
             return nil
+        }
+        do throws(UnknownFormat) {
+            // The beginning of a longer file would look torn.
+            guard bytes.count < bytesMax else { throw UnknownFormat(version: nil) }
+            return try StoredFormat.decodeUnlessTorn(Content.self, from: bytes).map { Self(name: name, content: $0) }
+        } catch {
+            throw FileError(error, of: directory.path.appending(name))
         }
     }
 
@@ -328,7 +343,12 @@ extension DirectoryRoot {
             var writes: [UnfinishedWrite] = []
             for name in names {
                 guard let status = try records.status(name), status.kind == .file else { continue }
-                let record = try DirectoryRecord.read(name, in: records)
+                let record: DirectoryRecord?
+                do throws(FileError) { record = try DirectoryRecord.read(name, in: records) } catch {
+                    guard error.reason == .unknownFormat else { throw error }
+                    writes.append(UnfinishedWrite(refused: error))
+                    continue
+                }
                 let temporary = record?.temporaryPath(in: self).flatMap { try? directories.status($0) }
                 let changed = max(status.modifiedNanoseconds, temporary?.modifiedNanoseconds ?? 0) / 1_000_000_000
                 writes.append(

@@ -95,7 +95,7 @@ struct DirectoryRoot: Root {
         try await threads.run { () throws(FileError) -> [UInt8]? in
             try directories.reopen(root)
             do throws(FileError) {
-                return try directories.file(top.appending(HiddenName.identity)).read(at: 0, count: 64)
+                return try directories.file(top.appending(HiddenName.identity)).read(at: 0, count: 4_096)
             } catch  where error.reason == .notFound {
                 return nil
             }

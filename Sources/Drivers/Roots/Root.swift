@@ -1,6 +1,7 @@
 import Digests
 import FoundationEssentials
 import RootedFiles
+import StoredFormats
 
 /// What each kind of root implements. No method follows a symbolic link: it fails with ``FileError/Reason/symlink`` or
 /// ``FileError/Reason/notDirectory``. ``JobFiles`` documents the methods.
@@ -65,7 +66,7 @@ struct ResumedDraft: Sendable {
 
 /// A write as the sweep sees it.
 struct UnfinishedWrite: Sendable {
-    /// Nil if no job writes it, or if its record cannot be read.
+    /// Nil if no job writes it, or if its record is torn.
     let job: Writer.Job?
     /// The time since it last changed.
     let idle: Duration
@@ -76,6 +77,9 @@ struct UnfinishedWrite: Sendable {
         (self.job, self.remove) = (job, remove)
         idle = .seconds(max(0, Int64(Date().timeIntervalSince1970) - changedSeconds))
     }
+
+    /// A write whose record has an unknown format. The sweep leaves it, and reports the error.
+    init(refused error: FileError) { self.init(job: nil, changedSeconds: 0) { throw error } }
 }
 
 extension Writer {
@@ -86,6 +90,12 @@ extension Writer {
 extension FileError {
     package static func modeInBucket(_ path: RootedPath) -> FileError {
         FileError(.unsupported, "\(path)", "is in a bucket, which has no permissions for each file; leave out 'mode'")
+    }
+
+    /// - Parameter path: one of the fleet's own files.
+    init(_ format: UnknownFormat, of path: RootedPath) {
+        let advice = format.version == nil ? "; if no newer release has written it, restore it or delete it" : ""
+        self.init(.unknownFormat, "\(path)", "\(format)\(advice)")
     }
 
     static func overtaken(_ path: RootedPath) -> FileError {

@@ -1,5 +1,6 @@
 import ObjectStore
 import RootedFiles
+import StoredFormats
 import Synchronization
 
 /// The places where jobs keep files. Each root is a directory or a bucket, and jobs use both in the same way.
@@ -83,16 +84,17 @@ package final class Roots: Sendable {
             try await backend.setIdentityIfAbsent(Array("\(randomDigits())\n".utf8))
             content = try await backend.identity()
         }
-        let subject = "\(path.appending(HiddenName.identity))"
-        guard let content else { throw FileError(.notFound, subject, "does not exist, so the root has no identity") }
-        let digits = String(decoding: content.prefix { $0 != UInt8(ascii: "\n") }, as: UTF8.self)
-        guard digits.utf8.count == 32, digits.allSatisfy(\.isHexDigit) else {
-            throw FileError(.system, subject, "must contain 32 hexadecimal digits; restore it, or delete it")
+        let file = path.appending(HiddenName.identity)
+        guard let content else { throw FileError(.notFound, "\(file)", "does not exist, so the root has no identity") }
+        let lines = String(decoding: content, as: UTF8.self).split(separator: "\n")
+        guard lines.count == 1, lines[0].utf8.count == 32, lines[0].allSatisfy(\.isHexDigit) else {
+            throw FileError(UnknownFormat(ofDocument: content), of: file)
         }
-        return digits
+        return String(lines[0])
     }
 
-    /// Removes the unfinished writes of jobs that have ended. Several processes can sweep at once, and while jobs write.
+    /// Removes the unfinished writes of jobs that have ended. Several processes can sweep at once, and while jobs write. A write
+    /// whose record has an unknown format stays, and is an error.
     ///
     /// - Parameters:
     ///   - root: the name of a writable root.

@@ -3,6 +3,7 @@ import DevTools
 import FleetModel
 import FoundationEssentials
 import Outbound
+import StoredFormats
 
 /// Keeps saved sign-ins where all workers find them. Their content is a secret, so it must appear in no error or log.
 package protocol SignInStore: Sendable {
@@ -128,13 +129,15 @@ extension BrowserAccess {
 
     /// - Parameter urls: those that the job opens.
     func signIn(named name: String, for urls: [String]) async throws -> SavedSignIn {
-        // `try?`: an error could quote the content. A sign-in that cannot be read must be saved again, like a missing one.
-        guard let content = try await signInStore.content(of: name),
-            let saved = try? JSONDecoder().decode(SavedSignIn.self, from: Data(content))
-        else {
+        guard let content = try await signInStore.content(of: name) else {
             throw JobFailure(
                 .permanent, code: "browser.no-sign-in",
                 message: "there is no sign-in '\(name)', or it has expired; run a script with 'save_sign_in' first")
+        }
+        let saved: SavedSignIn
+        do { saved = try StoredFormat.decode(SavedSignIn.self, from: content) } catch {
+            // Transient, because the next attempt can reach a newer worker.
+            throw JobFailure(.transient, code: "browser.unknown-format", message: "the sign-in '\(name)' \(error)")
         }
         let origins = urls.compactMap(PageURL.origin)
         let others = origins.filter { !saved.origins.contains($0) }

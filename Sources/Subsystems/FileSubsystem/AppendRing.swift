@@ -39,7 +39,7 @@ struct AppendRing: ~Copyable, Sendable {
         guard start.allSatisfy({ $0 == 0 || "0123456789abcdef".utf8.contains($0) }) else {
             let name = String(decoding: start.prefix { (0x20..<0x7F).contains($0) }, as: UTF8.self)
             throw FileError(
-                .unsupported, "\(file.path)",
+                .unknownFormat, "\(file.path)",
                 "is an append journal in the unknown format '\(name)'; this release reads version 1, so upgrade the worker"
             )
         }

@@ -140,11 +140,13 @@ extension CopyParameters {
         progress: @escaping @Sendable (Double) -> Void
     ) async throws -> Bool {
         try access.check(size: source.bytes, of: source.path)
+        let files = access.roots.files(for: context)
         let options = WriteOptions(
             placement: when ?? .any, parents: parents ?? false,
             access: try FileParameters.mode(mode).map { .mode($0) } ?? .copy(of: source),
-            mark: mark(to: target, version: source.status.version, context))
-        let isCopied = try await access.roots.files(for: context).writeOnce(target, options, context) {
+            mark: try await files.markOfCopy(of: source, at: target, context) { mark(to: target, version: $0, context) }
+        )
+        let isCopied = try await files.writeOnce(target, options, context) {
             try await $0.copy(source, progress: progress)
         }
         access.metrics.wrote(Int(source.bytes), isRepeat: !isCopied)

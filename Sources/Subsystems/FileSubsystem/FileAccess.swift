@@ -1,6 +1,7 @@
 import FleetModel
 import RootedFiles
 import Roots
+import StoredFormats
 import SubsystemKit
 import TextEncodings
 
@@ -19,6 +20,7 @@ struct FileAccess: Sendable {
     let metrics: FileMetrics
     /// Held while a job appends to a file.
     let pathLocks = PathLocks()
+    let contentDigests = ContentDigests()
 
     var threads: FileThreads { roots.threads }
 
@@ -123,6 +125,10 @@ enum FileParameters {
         if try path(from, "from", of: target) == path(to, "to", of: target) {
             throw InvalidParameters("'from' and 'to' are the same file")
         }
+    }
+
+    static func checkFormat(ofCursor cursor: String?) throws(InvalidParameters) {
+        do { try StoredFormat.check(cursor: cursor ?? "") } catch { throw InvalidParameters("'cursor' \(error)") }
     }
 
     static func check(offset: Int64?) throws(InvalidParameters) {

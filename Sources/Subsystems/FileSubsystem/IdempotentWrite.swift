@@ -28,6 +28,25 @@ extension JobFiles {
         return true
     }
 
+    /// The mark for a copy of `source`, which names the version of the source.
+    ///
+    /// A restore gives the source another version. If an earlier attempt has copied the same content, this is the mark without a
+    /// version, which that copy has too.
+    ///
+    /// - Parameter mark: makes the job's mark for a version.
+    func markOfCopy(
+        of source: FileSource, at path: RootedPath, _ context: JobContext, mark: (String?) -> FileMark
+    ) async throws -> FileMark {
+        let (exact, plain) = (mark(source.status.version), mark(nil))
+        guard let copy = try await earlierFile(at: path, with: plain, context), copy.bytes == source.bytes,
+            try await !copy.hasMark(exact),
+            // Two roots can have the same place. Then the source is the copy itself, and a move must not delete it.
+            try await !source.hasMark(plain),
+            try await copy.digest(.sha256) == source.digest(.sha256)
+        else { return exact }
+        return plain
+    }
+
     /// The file at a path, if an earlier attempt of the job has written it.
     func earlierFile(at path: RootedPath, with mark: FileMark, _ context: JobContext) async throws -> FileSource? {
         // Ignore marks on the first attempt. They are from an earlier job with the same key that is no longer known.

@@ -54,6 +54,7 @@ package struct ListParameters: FileJob, ReadingParameters {
         if let types, types.isEmpty {
             throw InvalidParameters("'types' must name at least one kind; leave it out for all kinds")
         }
+        try FileParameters.checkFormat(ofCursor: cursor)
         if let cursor { try FileParameters.path("\(path.root):\(cursor)", "cursor") }
     }
 

@@ -75,7 +75,7 @@ extension MoveParameters {
         let source = try await files.open(real)
         var options = WriteOptions(
             placement: when ?? .any, parents: parents ?? false, access: .moved(source), mark: mark())
-        let copyMark = mark(source: source.status.version)
+        let copyMark = try await files.markOfCopy(of: source, at: to, context, mark: mark)
         if context.token > 1, try await source.hasMark(copyMark) {
             throw FileError(
                 .invalidPath, "\(to)", "is the same file as '\(from)', because their roots have the same place")

@@ -4,16 +4,27 @@ import RootedFiles
 import Roots
 import SubsystemKit
 
-/// Where the next page of a document starts, and the version of its file.
+/// Where the next page of a document starts, and which file it belongs to.
+///
+/// ```
+///  OFFSET-0CONTENT-ROW-LINE-CONTAINERS-VERSION-CHECK
+/// ```
+///
+/// Workers of release 0.1.0 must accept it, so it can have no further part. They take the second part for the number from which
+/// their error messages count bytes. They write such a number there, which has no leading zero.
 struct RowCursor: Sendable {
-    /// In the file. It differs from that of `position` unless the file is UTF-8.
-    let offset: Int64
+    /// Its offset is that in the file.
     let position: RowPosition
+    /// Recognises the file without reading it, as long as nobody has copied or touched it.
     let version: String
+    /// Recognises a copy: see ``ContentDigests``. Nil for a growing file, and in a cursor of release 0.1.0.
+    let content: Int?
+
+    var offset: Int64 { Int64(position.offset) }
 
     /// - Parameter options: all that decides what the rows are. With other options, the position could be inside a row.
     func text(for options: [String]) -> String {
-        let numbers = [Int(offset), position.offset, position.row, position.line].map { String($0) }
+        let numbers = ["\(offset)", content.map { "0\($0)" } ?? "\(offset)", "\(position.row)", "\(position.line)"]
         let containers = String(position.containers.map { $0 ? "o" : "a" })
         let parts = numbers + [containers, version]
         return (parts + [Self.digest(parts + options)]).joined(separator: "-")
@@ -24,6 +35,7 @@ struct RowCursor: Sendable {
 
 extension RowCursor {
     init(_ text: String, for options: [String]) throws(InvalidParameters) {
+        try FileParameters.checkFormat(ofCursor: text)
         let parts = text.split(separator: "-", omittingEmptySubsequences: false).map(String.init)
         // Anybody can compute the digest, so the numbers must also be too small to overflow.
         let numbers = parts.prefix(4).compactMap { Int($0) }.filter { $0 < 1 << 53 }
@@ -35,9 +47,8 @@ extension RowCursor {
         }
         let containers = parts[4].map { $0 == "o" }
         self.init(
-            offset: Int64(numbers[0]),
-            position: RowPosition(offset: numbers[1], row: numbers[2], line: numbers[3], containers: containers),
-            version: parts[5])
+            position: RowPosition(offset: numbers[0], row: numbers[2], line: numbers[3], containers: containers),
+            version: parts[5], content: parts[1] == "\(numbers[1])" ? nil : numbers[1])
     }
 }
 
@@ -121,8 +132,9 @@ extension PagedJob {
         let (options, settings) = (try cursorOptions(), files.settings)
         let file = try await TextFile(try RootedPath(path), encoding: encoding, files, context)
         var (offset, position) = (file.start, RowPosition(offset: Int(file.start)))
-        if let cursor = try cursor.map({ try RowCursor($0, for: options) }) {
-            guard cursor.version == (try await version(of: file.source, before: cursor.offset)) else {
+        let cursor = try cursor.map { try RowCursor($0, for: options) }
+        if let cursor {
+            guard try await isOwn(file.source, of: cursor, files) else {
                 throw JobFailure(
                     .permanent, code: "file.changed",
                     message: "'\(path)' has changed since the page before; start again without 'cursor'")
@@ -141,12 +153,25 @@ extension PagedJob {
         if done.page.isFull || isGrowing {
             // A source gives only the bytes that its file had when it was opened.
             let source = end > file.source.bytes ? try await file.reopened() : file.source
-            next = RowCursor(offset: end, position: done.page.next, version: try await version(of: source, before: end))
+            var (position, content) = (done.page.next, cursor?.content)
+            position.offset = Int(end)
+            if content == nil, !isGrowing { content = try await files.contentDigests.digest(of: source) }
+            next = RowCursor(position: position, version: try await version(of: source, before: end), content: content)
                 .text(for: options)
         }
         let bytesRead = (next == nil ? file.source.bytes : end) - offset
         files.metrics.bytesRead.increment(by: bytesRead)
         return ParsedPage(reader: done, path: file.source.path, bytesRead: bytesRead, nextCursor: next)
+    }
+
+    /// Whether this is the cursor's file, or an identical copy of it.
+    private func isOwn(_ source: FileSource, of cursor: RowCursor, _ files: FileAccess) async throws -> Bool {
+        if cursor.version == (try await version(of: source, before: cursor.offset)) { return true }
+        if isGrowing || cursor.offset > source.bytes { return false }
+        guard let content = cursor.content else {
+            return try await source.isCopy(ofVersion: cursor.version, on: files.parseThreads)
+        }
+        return try await files.contentDigests.digest(of: source) == content
     }
 
     /// Each line that is appended makes a new version. So we recognise a growing file by the bytes before the cursor.

@@ -16,7 +16,7 @@ extension DashboardPages {
         if self["subject"].isEmpty { fields["exact"] = nil }
         let (filter, cursor) = (try operations.filter(fields), fields["after"])
         let longTime = self["count"] == "all" ? min(settings.timeout / 2, Self.countTimeMax) : nil
-        let (page, counts, countedTo) = try await operations.paging {
+        let (page, counts, countedTo) = try await operations.paging(after: cursor) {
             try await store.searchByState(filter, after: cursor, countingFor: longTime)
         }
         let total = counts[filter.state] ?? JobCount()

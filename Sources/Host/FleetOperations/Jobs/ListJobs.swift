@@ -2,6 +2,7 @@ import FleetModel
 import FleetStore
 import FleetWeb
 import HTTPTypes
+import StoredFormats
 
 /// A page of the jobs that match a filter, the newest first.
 package struct ListJobs: FleetOperation {
@@ -68,7 +69,7 @@ package struct ListJobs: FleetOperation {
             throw Problem.badRequest("'limit' must be a number from 1 to \(Self.jobsMax)")
         }
         let filter = try context.filter(fields)
-        let (page, total) = try await context.paging {
+        let (page, total) = try await context.paging(after: fields["after"]) {
             try await context.store.search(filter, after: fields["after"], atMost: limit)
         }
         let jobs = page.jobs.map { job in
@@ -86,7 +87,8 @@ package struct ListJobs: FleetOperation {
 
 extension OperationContext {
     /// Runs a search with a cursor that the caller has sent.
-    package func paging<Page>(_ search: () async throws -> Page) async throws -> Page {
+    package func paging<Page>(after cursor: String?, _ search: () async throws -> Page) async throws -> Page {
+        do { try StoredFormat.check(cursor: cursor ?? "") } catch { throw Problem.badRequest("'after' \(error)") }
         do { return try await search() } catch is InvalidCursor {
             throw Problem.badRequest("'after' must be the 'next' of the same search")
         }

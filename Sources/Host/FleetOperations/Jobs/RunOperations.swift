@@ -71,7 +71,9 @@ package struct ListRuns: FleetOperation {
         guard ![prefix, after].contains(where: { $0?.utf8.contains(0) == true }) else {
             throw Problem.badRequest("a filter cannot contain a NUL character")
         }
-        let list = try await context.paging { try await context.store.runs(prefix: prefix ?? "", after: after) }
+        let list = try await context.paging(after: after) {
+            try await context.store.runs(prefix: prefix ?? "", after: after)
+        }
         return Answer(runs: list.runs.map(RunView.init), next: list.next)
     }
 }

@@ -1,8 +1,8 @@
 import Digests
 import FleetModel
-import FoundationEssentials
 import RootedFiles
 import Roots
+import StoredFormats
 
 /// The unfinished file of a download. It knows how many bytes have arrived, and which version of the remote file they belong to.
 ///
@@ -47,12 +47,15 @@ actor PartialFile {
     /// Takes over what an earlier attempt has downloaded, if it has made the same request.
     func resume() async throws {
         guard let found = try await files.resume(target, options) else { return }
+        let note: Note
+        do { note = try StoredFormat.decode(Note.self, from: Array(found.note.utf8)) } catch {
+            // The bytes and their note stay for a worker that can read it.
+            try await found.sink.suspend()
+            throw FileError(.unknownFormat, "\(target)", "has an unfinished download that \(error)")
+        }
         sink = found.sink
         let bytes = await found.sink.bytes
-        // A note that cannot be read only means that the download starts again.
-        guard let note = try? JSONDecoder().decode(Note.self, from: Data(found.note.utf8)), note.request == request,
-            bytes <= note.total ?? .max
-        else { return await discard() }
+        guard note.request == request, bytes <= note.total ?? .max else { return await discard() }
         state = PartialState(offset: bytes, validator: note.validator, total: note.total, source: note.source)
         if let total = note.total { try await found.sink.reserve(total) }
     }
