@@ -566,8 +566,9 @@ let package = Package(
 
         features.library(
             "AllFeatures",
-            ["FleetHost", "FleetConfiguration", "GAIAFleetSubsystems"]
-                + featureTargets.filter { $0.name.hasSuffix("Feature") }.map { .target(name: $0.name) }),
+            ["FleetHost", "FleetConfiguration", "FleetStore", "GAIAFleetSubsystems"]
+                + featureTargets.filter { $0.name.hasSuffix("Feature") }.map { .target(name: $0.name) },
+            hasTexts: true),
 
         // MARK: Lab: private servers, the demo and fault injection. Not part of the deployed program.
 
@@ -684,4 +685,9 @@ if Context.environment["GAIA_OPTIMIZE_SIMULATION"] != nil {
 }
 for target in package.targets where optimized.contains(target.name) {
     target.swiftSettings?.append(.unsafeFlags(["-O"], .when(configuration: .debug)))
+}
+
+// SwiftPM links all tests into one program, and so builds all of them. `./gaia test PART` names the test targets that it needs.
+if let names = Context.environment["GAIA_TEST_TARGETS"]?.split(separator: " ") {
+    package.targets.removeAll { $0.isTest && !names.contains($0.name[...]) }
 }
