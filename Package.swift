@@ -337,13 +337,10 @@ let package = Package(
         engine.tests("FleetModelTests", ["FleetModel", "SystemThreads", "TestSupport", log]),
         engine.tests(
             "FleetObservabilityTests",
-            ["FleetTestKit", "FleetObservability", "FleetModel", "TestSupport", metrics, log], exclude: ["Resources"]),
+            ["FleetTestKit", "FleetObservability", "FleetModel", "TestSupport", metrics, log]),
         engine.tests(
             "FleetBrokerTests",
-            [
-                "WebTestKit", "FleetBroker", "FleetBrokerHealth", "FleetObservability", "FleetModel", "FleetTestKit",
-                "AMQPClient",
-            ]),
+            ["FleetBroker", "FleetBrokerHealth", "FleetObservability", "FleetModel", "FleetTestKit", "AMQPClient"]),
         engine.tests(
             "FleetStoreTests", ["FleetStore", "FleetModel", "FleetTestKit", "PostgresClient", "TestSupport"]),
         engine.tests(
@@ -352,13 +349,12 @@ let package = Package(
         engine.tests(
             "FleetWorkerTests",
             [
-                "RawAMQP", "FleetWorker", "FleetBroker", "FleetModel", "FleetStore", "FleetTestKit", "AMQPClient",
+                "APISubsystem", "RawAMQP", "FleetWorker", "FleetBroker", "FleetModel", "FleetStore", "FleetTestKit",
+                "AMQPClient",
                 "PostgresClient", "TestSupport", coreMetrics,
             ]),
-        engine.tests("FleetDispatcherTests", ["FleetChaos", "WebTestKit"]),
-        engine.tests(
-            "FleetConfigurationTests",
-            ["AllFeatures", "FleetHost", "FleetConfiguration", "FleetModel", "FleetStack", "TestSupport"]),
+        engine.tests("FleetDispatcherTests", ["FleetTestKit"]),
+        engine.tests("FleetConfigurationTests", ["FleetConfiguration"]),
         // Runs the worker's and the dispatcher's decisions in a modelled world.
         engine.tests(
             "FleetSimulationTests",
@@ -446,7 +442,7 @@ let package = Package(
         subsystems.tests(
             "ProcessSubsystemTests",
             [
-                "FleetTestKit", "process-tricks", "ProcessSubsystem", "ProcessRunner", "LoadGenerators", "FleetModel",
+                "FeatureTestKit", "process-tricks", "ProcessSubsystem", "ProcessRunner", "LoadGenerators", "FleetModel",
                 "FleetObservability", "LabTestKit", "Outbound", "RootedFiles", "TestSupport",
             ],
             exclude: ["Resources"]),
@@ -483,7 +479,7 @@ let package = Package(
             "FleetDoctorTests",
             [
                 "FleetDoctor", "FleetStatus", "AllFeatures", "FleetHost", "FleetBroker", "FleetModel", "FleetStore",
-                "AMQPClient", "PostgresClient", "FleetStack", "LabTestKit", "FleetTestKit", "FleetWorker",
+                "AMQPClient", "PostgresClient", "FleetStack", "LabTestKit", "FeatureTestKit", "FleetWorker",
                 "TestSupport",
             ]),
         operations.tests("FleetStatusTests", ["FleetStatus", "FleetStore", "TestSupport"]),
@@ -503,7 +499,7 @@ let package = Package(
             "FleetPages", ["FleetModel", "FleetStatus", "FleetStore", "FleetWeb", "PostgresClient", log, lifecycle],
             hasTexts: true),
 
-        web.tests("FleetHTTPTests", ["FleetTestKit"]),
+        web.tests("FleetHTTPTests", ["FeatureTestKit"]),
         web.tests("FleetWebTests", ["FleetChaos", "FleetWeb", "WebTestKit"], exclude: ["Resources"]),
         web.tests("FleetPagesTests", ["FleetPages", "FleetModel"]),
 
@@ -534,7 +530,7 @@ let package = Package(
             "GAIAFleetTests",
             [
                 "GAIAFleetSubsystems", "FleetConfiguration", "FleetModel", "FleetObservability", "FleetStack",
-                "FleetStore", "FleetTestKit", "TestSupport",
+                "FleetStore", "FeatureTestKit", "TestSupport",
             ]),
         api.tests(
             "GAIAFleetClientTests",
@@ -561,6 +557,7 @@ let package = Package(
             ]),
 
         host.tests("FleetHostTests", ["AllFeatures", "FleetHost", "WebTestKit"]),
+        host.tests("SettingsTests", ["AllFeatures", "FleetHost", "FleetStack", "TestSupport"]),
 
         // MARK: Features: the list of those in `featureTargets`.
 
@@ -620,6 +617,7 @@ let package = Package(
 
         // The programs from outside, with real servers.
         programs.tests("FleetTests", ["RawAMQP", "FleetStatus", "FleetStore", "WebTestKit"]),
+        programs.tests("FleetProcessTests", ["FleetChaos", "RawAMQP", "WebTestKit"], exclude: ["Resources"]),
         programs.tests("FleetCommandsTests", ["FleetCommands", "WebTestKit"]),
 
         // MARK: Support for tests
@@ -630,14 +628,12 @@ let package = Package(
         support.support("RawAMQP", ["AMQPClient", "TestSupport"]),
         support.support(
             "FleetTestKit",
-            process + [
-                "AllFeatures", "FleetHost", "FleetWorker", "FleetDispatcher", "FleetStack", "LabTestKit",
-                "SystemThreads",
-                "TestSupport",
-            ]),
+            process + ["FleetWorker", "FleetDispatcher", "FleetStack", "LabTestKit", "SystemThreads", "TestSupport"]),
+        // For tests that need more than the engine.
+        support.support("FeatureTestKit", ["AllFeatures", "FleetHost", "FleetTestKit"]),
         // Clients of `gaia web`: programs, pull workers and people with a browser.
         support.support(
-            "WebTestKit", ["FleetTestKit", "FleetWeb", "AddressPolicy", "BrowserPool", "CurlClient", "DevTools"]),
+            "WebTestKit", ["FeatureTestKit", "FleetWeb", "AddressPolicy", "BrowserPool", "CurlClient", "DevTools"]),
         // Loads for the subsystems, and the same work in plain C to compare with. The benchmarks use them too.
         support.support(
             "LoadGenerators",
@@ -648,6 +644,8 @@ let package = Package(
         .target(
             name: "CFloors", dependencies: ["CLibXML"], path: "Tests/Support/CFloors",
             linkerSettings: [.linkedLibrary("crypto")]),
+        // Starts the servers that all parts of `./gaia test` share.
+        support.program("test-servers", in: "TestServers", ["FleetStack"]),
         // Writes files, to be killed or to have its memory measured.
         support.program("file-work", in: "FileWorkService", ["LoadGenerators", "RootedFiles"]),
         // Programs that misbehave.
@@ -687,7 +685,20 @@ for target in package.targets where optimized.contains(target.name) {
     target.swiftSettings?.append(.unsafeFlags(["-O"], .when(configuration: .debug)))
 }
 
-// SwiftPM links all tests into one program, and so builds all of them. `./gaia test PART` names the test targets that it needs.
-if let names = Context.environment["GAIA_TEST_TARGETS"]?.split(separator: " ") {
-    package.targets.removeAll { $0.isTest && !names.contains($0.name[...]) }
+// SwiftPM builds the tests only together with all other targets. So `./gaia test PART` names the targets that it needs, and we leave
+// out those that they do not depend on.
+if let names = Context.environment["GAIA_TEST_TARGETS"] {
+    var needed = Set(names.split(separator: " ").map(String.init) + ["EmbedText"])
+    var count = 0
+    while count < needed.count {
+        count = needed.count
+        for dependency in package.targets.filter({ needed.contains($0.name) }).flatMap(\.dependencies) {
+            switch dependency {
+            case .byNameItem(let name, _), .targetItem(let name, _): needed.insert(name)
+            default: break
+            }
+        }
+    }
+    package.targets.removeAll { !needed.contains($0.name) }
+    package.products.removeAll { ($0 as? Product.Library)?.targets.allSatisfy(needed.contains) == false }
 }

@@ -12,9 +12,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from rig import Processes, Servers, free_port, is_listening, private_servers, until
-
 from gaia_fleet import Fleet
+from rig import Processes, Servers, free_port, is_listening, private_servers, until
 
 TOKEN = "tok-3f9a1c7e5b2d4086-a1b2c3d4e5f60789"
 PASSWORD = 'c0rrect "horse" & bättery+%41'

@@ -16,9 +16,8 @@ from urllib.parse import urlsplit
 
 import psycopg
 import urllib3
-from rig import PATIENCE, ROOT, Process, Processes, Rig, Servers, free_port, is_listening, private_urls, until
-
 from gaia_fleet import Fleet
+from rig import PATIENCE, ROOT, Process, Processes, Rig, Servers, free_port, is_listening, private_urls, until
 
 
 def kill(process: Process) -> None:

@@ -19,8 +19,9 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 import urllib3
-from monitored import Monitored, Prometheus, kill, monitored, small_database
 from rig import PATIENCE, Process, Rig, ended, free_port, private_servers, until
+
+from monitored import Monitored, Prometheus, kill, monitored, small_database
 
 SHELL = {"GAIA_PROCESS_COMMANDS": "{sh: {run: [/bin/sh], free_arguments: true}}"}
 

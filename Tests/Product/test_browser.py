@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from credential_rig import CredentialRig, Site, credential_rig
-
 from gaia_fleet import Fleet, FleetError
+
+from credential_rig import CredentialRig, Site, credential_rig
 
 VISIT, SCRIPT = "browser.visit.v1", "browser.script.v1"
 # The default limits are too short for a busy machine.

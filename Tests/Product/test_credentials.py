@@ -13,11 +13,11 @@ from urllib.parse import parse_qsl, quote, urlsplit
 
 import pytest
 import urllib3
-from credential_rig import CLIENT_SECRET, PASSWORD, TOKEN, WEBHOOK_SECRET, CredentialRig, Request, Response, Site, credential_rig
+from gaia_fleet import FleetError
 from rig import PATIENCE
 from standardwebhooks import Webhook, WebhookVerificationError
 
-from gaia_fleet import FleetError
+from credential_rig import CLIENT_SECRET, PASSWORD, TOKEN, WEBHOOK_SECRET, CredentialRig, Request, Response, Site, credential_rig
 
 API, DOWNLOAD, VISIT, SCRIPT = "api.request.v1", "network.download.v1", "browser.visit.v1", "browser.script.v1"
 

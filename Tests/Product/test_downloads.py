@@ -8,8 +8,9 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from credential_rig import CredentialRig, Request, Response, credential_rig
 from rig import PATIENCE, until
+
+from credential_rig import CredentialRig, Request, Response, credential_rig
 
 pytestmark = pytest.mark.long
 

@@ -15,10 +15,9 @@ from urllib.parse import quote, urlsplit
 
 import pytest
 import urllib3
+from gaia_fleet import Fleet, FleetError
 from rig import PATIENCE, Process, Rig, ended, free_port, private_servers, record, until
 from wire import Client
-
-from gaia_fleet import Fleet, FleetError
 
 # More than the kernel's buffers hold, and more than one part of an upload to a bucket.
 LARGE = secrets.token_bytes(1 << 20) * 17 + b"end"

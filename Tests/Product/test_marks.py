@@ -4,10 +4,9 @@ from dataclasses import dataclass, field
 
 import pydantic
 import pytest
+from gaia_fleet import CommandName, CredentialName, ReadPath, WritePath, values
 from rig import Rig
 from wire import Client
-
-from gaia_fleet import CommandName, CredentialName, ReadPath, WritePath, values
 
 
 @dataclass

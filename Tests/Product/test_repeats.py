@@ -11,12 +11,12 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
+from gaia_fleet import Fleet
 from psycopg.types.json import Jsonb
 from rig import PATIENCE, Rig, ended, until
-from test_commands import dead_letter
 from wire import Answer, Client, DatabaseProxy, Worker, http_proxy, request_id
 
-from gaia_fleet import Fleet
+from test_commands import dead_letter
 
 Request = tuple[str, str, object]
 

@@ -16,10 +16,9 @@ from urllib.parse import urlsplit
 
 import pytest
 import urllib3
+from gaia_fleet import Handle
 from rig import PATIENCE, Process, Rig, ended, free_port, private_servers, record, until
 from wire import Client
-
-from gaia_fleet import Handle
 
 FIRST_ATTEMPT: tuple[str, int, list[str]] = ("succeeded", 1, [])
 

@@ -8,8 +8,9 @@ from urllib.parse import urlencode
 import jwt
 import urllib3
 from rig import Rig, until
-from test_hidden import PLACES, Scene
 from wire import JWT_SECRET, Client, Worker, request_id
+
+from test_hidden import PLACES, Scene
 
 # Not the mark of test_hidden.py, because its jobs can be in the same database.
 MARK = "concealed"

@@ -2,12 +2,15 @@
 
     arguments.py      which parts to run
     parts.py          the commands of each part
+    targets.py        the Swift test targets, and the programs that they run
     faults.py         the program of the part `faults`
+    lint.py           the program of the part `lint`
     checkout.py       paths, and the steps of `./gaia` that install and build
     servers.py        the private RabbitMQ and PostgreSQL, and a PostgreSQL with pgvector
     object_store.py   the private SeaweedFS
     processes.py      signals, and starting and stopping processes
     running.py        runs one part, and reports its result
+    limits.py         notices a command that hangs
     events.py         counts and failures of Swift tests
     console.py        messages, the progress line and times
 
@@ -23,9 +26,11 @@ from arguments import Choice, parse
 from checkout import BUILD, PROGRAMS, PYTHON, ROOT, run_step
 from console import Stopwatch, fail, say
 from object_store import WEED, start_object_store
-from processes import exit_on_signals, ignore_signals
+from processes import ignore_signals, note_signals
 from running import run_part
 from servers import Stack, install_pgvector
+
+MINUTES_OF_SHORT_RUN = 20
 
 
 def provide_tools(choice: Choice, cleanup: ExitStack) -> None:
@@ -46,6 +51,8 @@ def provide_tools(choice: Choice, cleanup: ExitStack) -> None:
             os.environ["GAIA_TEST_DJANGO"] = str(BUILD / "django")
         else:
             say("skipping the tests with Django 6, because micromamba is not installed")
+    if not choice.needs_servers:
+        return
     if can_install or WEED.exists():
         os.environ["GAIA_TEST_S3_URL"] = start_object_store(cleanup)
     else:
@@ -53,18 +60,24 @@ def provide_tools(choice: Choice, cleanup: ExitStack) -> None:
 
 
 def run(choice: Choice, cleanup: ExitStack) -> None:
+    if choice.is_whole and not choice.is_long:
+        say(f"the tests take about {MINUTES_OF_SHORT_RUN} minutes on two cores, after the build. `./gaia test PART` is quicker.")
     run_step("packages")
     stack = Stack(cleanup)
     if choice.selection:
         stack.start_early()
-    building = Stopwatch()
-    run_step("build")
-    say(f"built after {building}")
+    if choice.targets:
+        building = Stopwatch()
+        run_step("build", *([] if choice.is_whole else choice.targets))
+        say(f"built after {building}; `./gaia build-times` has the time of each module")
 
     testing = Stopwatch()
     provide_tools(choice, cleanup)
-    os.environ.update(stack.start())
-    failures = [failure for part in choice.parts if (failure := run_part(part))]
+    if choice.needs_servers:
+        os.environ.update(stack.start())
+    count = len(choice.parts)
+    results = [run_part(part, f" (part {number} of {count})") for number, part in enumerate(choice.parts, start=1)]
+    failures = [failure for failure in results if failure]
     failed = [failure.part for failure in failures]
     if not stack.stop():
         failed.append("stopping the servers")
@@ -77,11 +90,13 @@ def run(choice: Choice, cleanup: ExitStack) -> None:
 
 
 def main() -> None:
-    exit_on_signals()
+    note_signals()
     choice = parse(sys.argv[1:])
     os.chdir(ROOT)
     # `./gaia` has set this variable only for this program.
     os.environ.pop("PYTHONCOERCECLOCALE", None)
+    # The tests start Python hundreds of times, and each start would compile the package again.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     if choice.is_long:
         os.environ["GAIA_TEST_LONG"] = "1"
     else:

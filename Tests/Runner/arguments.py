@@ -1,10 +1,10 @@
 """Reads the arguments of `./gaia test`."""
 
 import sys
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from console import fail
-from parts import Part, all_parts, selected_part
+from parts import PYTEST, Part, all_parts, selected_part
 
 
 @dataclass(frozen=True)
@@ -13,6 +13,18 @@ class Choice:
     is_long: bool
     # Each --filter and --skip, followed by its regular expression.
     selection: list[str]
+    # Whether no part was named. The build then has all targets, so that each is known to compile.
+    is_whole: bool = False
+
+    @property
+    def needs_servers(self) -> bool:
+        return any(part.needs_servers for part in self.parts)
+
+    @property
+    def targets(self) -> list[str]:
+        """The targets of Package.swift that its parts need."""
+        servers = ["test-servers"] if self.needs_servers else []
+        return sorted({*servers, *(target for part in self.parts for target in part.needs)})
 
     @property
     def needs_pgvector(self) -> bool:
@@ -30,6 +42,7 @@ def parse(arguments: list[str]) -> Choice:
     is_long = False
     names: list[str] = []
     selection: list[str] = []
+    for_pytest: list[str] = []
     rest = iter(arguments)
     for argument in rest:
         if argument == "--long":
@@ -43,15 +56,30 @@ def parse(arguments: list[str]) -> Choice:
             if pattern is None:
                 fail(f"{argument} needs a regular expression, such as FleetStoreTests.LeaseTests.")
             selection += [argument, pattern]
+        elif argument == "-k":
+            for_pytest = [argument, next(rest, None) or fail("-k needs a word of the names of Python tests.")]
         elif argument in known:
             names.append(argument)
         else:
-            fail(f"'{argument}' is neither --long, --filter or --skip, nor one of these parts: {' '.join(known)}.")
+            fail(f"'{argument}' is neither --long, --filter, --skip or -k, nor one of these parts: {' '.join(known)}.")
 
+    if for_pytest and not names:
+        fail("-k needs a part, as in: ./gaia test python -k pool")
     if selection:
         if names:
             fail("--filter and --skip choose among all Swift tests, so name no part with them.")
         return Choice([selected_part(selection)], is_long, selection)
     parts = all_parts(is_long)
-    names = names or [part.name for part in parts.values() if is_long or not part.is_long]
-    return Choice([parts[name] for name in names], is_long, selection)
+    if not names:
+        return Choice([part for part in parts.values() if is_long or not part.is_long], is_long, selection, is_whole=True)
+    return Choice([with_options(parts[name], for_pytest) for name in names], is_long, selection)
+
+
+def with_options(part: Part, options: list[str]) -> Part:
+    """Passes options to a part that ends with pytest."""
+    if not options:
+        return part
+    *others, last = part.commands
+    if last.arguments[0] != PYTEST:
+        fail(f"-k chooses among Python tests, which the part {part.name} does not have. For Swift tests, use --filter.")
+    return replace(part, commands=[*others, replace(last, arguments=[*last.arguments, *options])], shows_log=True)

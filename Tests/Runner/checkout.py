@@ -9,6 +9,7 @@ ROOT = RUNNER.parent.parent
 BUILD = ROOT / ".build"
 PROGRAMS = BUILD / "debug"
 LAB = PROGRAMS / "gaia-lab"
+SERVERS = PROGRAMS / "test-servers"
 # It has the packages for the Python clients, and for requests that are generated from the OpenAPI document.
 PYTHON = BUILD / "python/bin/python"
 

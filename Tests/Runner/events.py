@@ -22,6 +22,12 @@ def count_tests(events: Path) -> str:
     return f"{ended} of {planned - skipped} tests" + (f", and {skipped} skipped" if skipped else "")
 
 
+def unfinished_tests(events: Path) -> list[str]:
+    tests = [one for one in payloads(events) if ")" in one.get("testID", "")]
+    ended = {one["testID"] for one in tests if one["kind"] == "testEnded"}
+    return [one["testID"] for one in tests if one["kind"] == "testStarted" and one["testID"] not in ended]
+
+
 def describe_failures(events: Path) -> list[str]:
     lines = []
     for payload in payloads(events):

@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 
 from checkout import BUILD, run_step
 from console import fail, lines_of
-from processes import start_in_background
+from processes import exit_if_signalled, start_in_background
 
 PREFIX = BUILD / "seaweedfs"
 WEED = PREFIX / "bin/weed"
@@ -62,6 +62,7 @@ def wait_until_ready(server: subprocess.Popen[bytes], bucket_url: str, secret: s
     signed = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"test:{secret}"]
     signed += ["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
     for _ in range(600):
+        exit_if_signalled()
         if server.poll() is not None:
             break
         put(bucket_url, *signed)

@@ -5,23 +5,22 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import targets
 from checkout import BUILD, PROGRAMS, PYTHON, ROOT, RUNNER, step
 from processes import Arguments
 
 GREETER = "docs/examples/greeter"  # The package of docs/reference/swift.md.
 TUTORIAL = "docs/examples/tutorial/swift"  # The package of docs/tutorials/swift-pipeline.md.
-SHOP = "docs/examples/hummingbird-app"  # The package of docs/how-to/hummingbird.md.
 HELLO = "docs/examples/hello"  # The package of README.md.
-SWIFT_SOURCES = [
-    *("Package.swift", "Plugins", "Sources", "Tests"),
-    *(GREETER, TUTORIAL, HELLO, SHOP, "docs/examples/export/Sources", "docs/examples/shop", "docs/tools/prelude"),
-    *("Benchmarks/Package.swift", "Benchmarks/Sources", "Benchmarks/Tests"),
-]
+PYTEST = ROOT / "Tests/pytest"
+LIBRARIES = ["GAIAFleet", "GAIAFleetTesting", "GAIAFleetMonitoring", "GAIAFleetSubsystems"]
 
 # Browsers, parsers and the simulation keep all threads busy, and other tests would starve. So each has a process of its own.
-BROWSER_TESTS = r"^(DevTools|EgressProxy|BrowserPool|BrowserSubsystem)Tests\."
-PARSER_TESTS = r"^(FleetModel|FleetConfiguration|FileSubsystem)Tests\."
+BROWSER_TESTS = ["DevToolsTests", "EgressProxyTests", "BrowserPoolTests", "BrowserSubsystemTests"]
+PARSER_TESTS = ["FleetModelTests", "FileSubsystemTests", "SettingsTests"]
 SIMULATION_TESTS = r"^FleetSimulationTests\.SimulationTests"
+# Some of these tests run `gaia`, which those of the other subsystems do not need.
+SANDBOX_TESTS = ["ProcessSubsystemTests"]
 
 
 @dataclass(frozen=True)
@@ -31,12 +30,23 @@ class Command:
     directory: Path = ROOT
     # Whether it runs Swift Testing, and gets a file for the events.
     writes_events: bool = False
+    # If it is set, it replaces the usual `limit_seconds`.
+    own_limit_seconds: float | None = None
+
+    @property
+    def limit_seconds(self) -> float:
+        """When it counts as hanging: see limits.py. A slow, busy machine must stay far below it."""
+        minutes = 10 if self.writes_events else 40
+        return self.own_limit_seconds or 60 * minutes * (12 if os.environ.get("GAIA_TEST_LONG") else 1)
 
 
 @dataclass(frozen=True)
 class Part:
     name: str
     commands: list[Command]
+    # The targets of Package.swift that must be built for it.
+    needs: list[str] = field(default_factory=list)
+    needs_servers: bool = True
     # Whether it runs only with --long, or by name.
     is_long: bool = False
     # Whether its log is shown even if it passes.
@@ -47,53 +57,51 @@ def all_parts(is_long: bool) -> dict[str, Part]:
     # The short run checks the same histories each time. The long run adds new ones.
     histories = variable("GAIA_TEST_HISTORIES", "600") if is_long else "0"
     planting = ["Tests/Model/test", "plant", "--bugs", variable("GAIA_TEST_BUGS", "100"), "--only", variable("GAIA_TEST_BUG", "")]
-    guides = [TUTORIAL, HELLO] if is_long else [HELLO]
+    guides = [Command(step("build-dependent", package)) for package in ([TUTORIAL, HELLO] if is_long else [HELLO])]
     fuzzing = {"GAIA_TEST_LONG": "1", "GAIA_FUZZ_SECONDS": variable("GAIA_FUZZ_SECONDS", "60")}
-    docs = python_tests("docs/tools", "--numprocesses=3", "--dist=loadfile")
-    engine, subsystems, features = ["Drivers", "Engine"], ["Subsystems"], ["Web", "Host", "Features"]
+    apart = BROWSER_TESTS + PARSER_TESTS + SANDBOX_TESTS
+    groups = {
+        "engine": targets.in_groups("Drivers", "Engine"),
+        "subsystems": targets.in_groups("Subsystems"),
+        "features": targets.in_groups("Web", "Host", "Features"),
+    }
+    # All the rest, so that a new folder is not left out.
+    groups["programs"] = [name for name in targets.folders() if not any(name in group for group in groups.values())]
+    everything = targets.with_programs(list(targets.folders()))
+    simulation = swift_tests(2, "--filter", SIMULATION_TESTS)
     parts = [
-        Part("lint", lint()),
+        Part("lint", [Command([PYTHON, RUNNER / "lint.py"])], needs_servers=False),
         Part("sql", [python_tests("Tools/sqlgen")]),
-        Part("runner", [in_runner("pytest", "-q", "-p", "no:cacheprovider", PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")]),
-        # It reads the plan of the last build, so it runs before the parts that build other packages.
-        Part("api", [Command(step("document-api"))]),
-        Part("python", [python_tests("clients/python/tests", "--numprocesses=3")]),
-        Part("product", [python_tests("Tests/Product", "--numprocesses=3")]),
-        Part("model", [Command(["Tests/Model/test", "--histories", histories])]),
-        Part("upgrade", [Command(["Tests/Upgrade/test"])]),
-        Part("docs", [*(Command(step("build-dependent", package)) for package in guides), docs]),
-        Part("browser", [swift_tests(5, "--filter", BROWSER_TESTS)]),
-        Part("parsers", [swift_tests(4, "--filter", PARSER_TESTS)]),
-        Part("simulation", [swift_tests(2, "--filter", SIMULATION_TESTS)]),
-        Part("engine", [other_tests("--filter", targets_in(engine))]),
-        Part("subsystems", [other_tests("--filter", targets_in(subsystems))]),
-        Part("features", [other_tests("--filter", targets_in(features))]),
-        # All the rest, so that a new folder is not left out.
-        Part("programs", [other_tests("--skip", targets_in(engine + subsystems + features))]),
-        Part("faults", [Command([PYTHON, RUNNER / "faults.py"])]),
-        Part("examples", examples(), is_long=True),
-        Part("fuzzing", [swift_tests(2, "--filter", "Fuzz", **fuzzing)], is_long=True),
+        Part("runner", [python_tests("Tests/Runner")], needs_servers=False),
+        # These two read the plan of the last build, so they run before the parts that build other packages.
+        Part("api", [Command(step("document-api"))], ["gaia", *LIBRARIES], needs_servers=False),
+        Part("compatibility", [python_tests("Tests/Compatibility", *BY_FILE)], ["gaia", "gaia-lab", *LIBRARIES]),
+        Part("python", [python_tests("clients/python/tests", *BY_TEST)], ["gaia"]),
+        Part("product", [python_tests("Tests/Product", *BY_TEST)], ["gaia", "unruly-service"]),
+        Part("model", [Command(["Tests/Model/test", "--histories", histories])], ["gaia", "puppet-worker"]),
+        Part("upgrade", [python_tests("Tests/Upgrade", *BY_FILE)], ["gaia", "gaia-lab", "gaia-trial"]),
+        Part("docs", [*guides, python_tests("docs/tools", *BY_FILE)], ["gaia", "gaia-lab", "export-service"]),
+        swift_part("browser", BROWSER_TESTS, width=5),
+        swift_part("parsers", PARSER_TESTS, width=4),
+        Part("simulation", [simulation], targets.with_programs(["FleetSimulationTests"])),
+        swift_part("sandbox", SANDBOX_TESTS),
+        *(swift_part(name, [target for target in group if target not in apart]) for name, group in groups.items()),
+        Part("faults", [Command([PYTHON, RUNNER / "faults.py"])], ["gaia", "gaia-lab", "CClockShift"]),
+        Part("examples", examples(), targets.with_programs(["GAIAFleetTests"]), is_long=True),
+        Part("fuzzing", [swift_tests(2, "--filter", "Fuzz", **fuzzing)], everything, is_long=True),
         # It runs each benchmark with a very small load.
-        Part("benchmarks", dependent_tests("Benchmarks", name="gaia-bench"), is_long=True),
-        Part("bugs", [Command(planting)], is_long=True, shows_log=True),
+        Part("benchmarks", dependent_tests("Benchmarks", name="gaia-bench"), ["gaia", "gaia-lab"], is_long=True),
+        Part(
+            "bugs", [Command(planting, own_limit_seconds=24 * 3600)], [*everything, "puppet-worker"], is_long=True, shows_log=True
+        ),
     ]
     return {part.name: part for part in parts}
 
 
 def selected_part(selection: list[str]) -> Part:
+    filters = [pattern for option, pattern in zip(selection[::2], selection[1::2], strict=True) if option == "--filter"]
     # Whoever selects tests wants to see what they print, and which were skipped.
-    return Part("selected", [swift_tests(12, *selection)], shows_log=True)
-
-
-def lint() -> list[Command]:
-    sources = (RUNNER, ROOT / "Tools/has_versions.py")
-    options = ("--no-cache", "--config", ROOT / "clients/python/pyproject.toml")
-    return [
-        Command(step("swift", "format", "lint", "--strict", "--recursive", "--parallel", *SWIFT_SOURCES)),
-        in_runner("ruff", "check", *options, *sources),
-        in_runner("ruff", "format", "--check", *options, *sources),
-        in_runner("mypy", "--strict", "--cache-dir", BUILD / "mypy-runner", *sources),
-    ]
+    return Part("selected", [swift_tests(12, *selection)], targets.with_programs(targets.selected_by(filters)), shows_log=True)
 
 
 def examples() -> list[Command]:
@@ -106,12 +114,13 @@ def examples() -> list[Command]:
     ]
 
 
+# The Python tests mostly wait, so several run at a time. Those that share a fleet with their file must stay together.
+BY_TEST = ["--numprocesses=3"]
+BY_FILE = [*BY_TEST, "--dist=loadfile"]
+
+
 def python_tests(*arguments: str) -> Command:
-    return Command([ROOT / "Tests/pytest", *arguments])
-
-
-def in_runner(module: str, *arguments: str | Path, **environment: str) -> Command:
-    return Command([PYTHON, "-m", module, *arguments], environment, directory=RUNNER)
+    return Command([PYTEST, *arguments])
 
 
 def tests_of(package_name: str) -> Arguments:
@@ -120,7 +129,7 @@ def tests_of(package_name: str) -> Arguments:
 
 
 def dependent_tests(directory: str, name: str) -> list[Command]:
-    return [Command(step("build-dependent", directory, "--build-tests")), Command(tests_of(name))]
+    return [Command(step("build-dependent", directory, "--build-tests")), Command(tests_of(name), writes_events=True)]
 
 
 def swift_tests(width: int, *options: str, **environment: str) -> Command:
@@ -130,14 +139,9 @@ def swift_tests(width: int, *options: str, **environment: str) -> Command:
     return Command([*tests_of("gaia-fleet"), *options], environment, writes_events=True)
 
 
-def other_tests(*options: str) -> Command:
-    return swift_tests(12, "--skip", BROWSER_TESTS, "--skip", PARSER_TESTS, "--skip", SIMULATION_TESTS, *options)
-
-
-def targets_in(folders: list[str]) -> str:
-    """A regular expression for the test targets in these folders of Tests."""
-    names = [entry.name for folder in folders for entry in sorted((ROOT / "Tests" / folder).iterdir()) if entry.is_dir()]
-    return rf"^({'|'.join(names)})\."
+def swift_part(name: str, test_targets: list[str], width: int = 12) -> Part:
+    command = swift_tests(width, "--skip", SIMULATION_TESTS, "--filter", rf"^({'|'.join(test_targets)})\.")
+    return Part(name, [command], targets.with_programs(test_targets))
 
 
 def variable(name: str, default: str) -> str:

@@ -8,24 +8,31 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, NoReturn
+from typing import IO
 
 Arguments = Sequence[str | Path]
 
 ENDING_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+_received: list[int] = []
 
 
-def exit_on_signals() -> None:
-    """Turns each ending signal into `SystemExit`, so that the cleanup runs."""
+def note_signals() -> None:
+    """Notes each ending signal, for `exit_if_signalled`.
 
-    def end(number: int, _frame: object) -> NoReturn:
-        ignore_signals()
-        sys.exit(128 + number)
-
+    The handler must not raise. It can run between any two instructions, such as after `Popen` has taken its lock and before the
+    block that releases it. The cleanup would then wait for that lock for ever.
+    """
     for number in ENDING_SIGNALS:
         # A caller such as nohup wants its signal to stay ignored.
         if signal.getsignal(number) != signal.SIG_IGN:
-            signal.signal(number, end)
+            signal.signal(number, lambda number, _frame: _received.append(number))
+
+
+def exit_if_signalled() -> None:
+    """Raises `SystemExit` after an ending signal, so that the cleanup runs. Each loop that waits calls it."""
+    if _received:
+        ignore_signals()
+        sys.exit(128 + _received[0])
 
 
 def ignore_signals() -> None:
@@ -43,7 +50,10 @@ def run_in_foreground(arguments: Arguments, *, capture: bool = False) -> bytes:
     """Runs a command that can use the terminal and cleans up after itself. If it fails, this program ends with its status."""
     with subprocess.Popen(arguments, stdout=subprocess.PIPE if capture else None) as process:
         try:
-            output, _ = process.communicate()
+            while process.returncode is None:
+                with suppress(subprocess.TimeoutExpired):
+                    output, _ = process.communicate(timeout=0.2)
+                exit_if_signalled()
         finally:
             process.terminate()
     if process.returncode != 0:
@@ -72,6 +82,7 @@ def wait_for(process: subprocess.Popen[bytes], meanwhile: Callable[[], None]) ->
         while process.poll() is None:
             with suppress(subprocess.TimeoutExpired):
                 process.wait(0.5)
+            exit_if_signalled()
             meanwhile()
     finally:
         if process.returncode is None:

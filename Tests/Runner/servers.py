@@ -13,7 +13,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from checkout import LAB, run_step
+from checkout import SERVERS, run_step
 from console import fail, say
 from processes import processes_in, run_in_foreground, start_in_background
 
@@ -21,14 +21,14 @@ ADDRESSES = ("amqp_url", "database_url", "management_url", "broker_metrics_url")
 
 
 class Stack:
-    """The servers of `gaia-lab stack`."""
+    """The servers that Tests/Support/TestServers starts."""
 
     def __init__(self, cleanup: ExitStack) -> None:
         # Tests create and delete hundreds of databases and queues, which is much faster in memory. Those that crash a server
         # start their own.
         has_memory = os.path.isdir("/dev/shm") and shutil.disk_usage("/dev/shm").free >= 8 << 30
         self._directory = directory_for_servers("gaia-test-stack-", parent="/dev/shm" if has_memory else "/var/tmp")
-        self._up: list[str | Path] = [LAB, "stack", "up", "--directory", self._directory, "--json"]
+        self._up: list[str | Path] = [SERVERS, "up", self._directory]
         self._early_start: subprocess.Popen[bytes] | None = None
         self._is_stopped = False
         cleanup.callback(self.stop)
@@ -64,7 +64,7 @@ class Stack:
             self._directory.rmdir()
         if not self._directory.exists():
             return True
-        down = subprocess.run([LAB, "stack", "down", "--directory", self._directory, "--remove"], stdout=sys.stderr)
+        down = subprocess.run([SERVERS, "down", self._directory], stdout=sys.stderr)
         if left := processes_in(self._directory):
             say(f"these processes in {self._directory} did not end: {' '.join(map(str, left))}")
         return down.returncode == 0 and not left

@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 
 import faults
+import lint
+import targets
 from arguments import parse
 from checkout import ROOT, RUNNER
 from events import count_tests, describe_failures
@@ -54,7 +56,7 @@ def test_only_long_runs_that_use_pgvector_install_it() -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["lint api"], "'lint api' is neither --long, --filter or --skip, nor one of these parts: lint "),
+        (["lint api"], "'lint api' is neither --long, --filter, --skip or -k, nor one of these parts: lint "),
         (["--skip"], "--skip needs a regular expression"),
         (["lint", "--filter", "A"], "--filter and --skip choose among all Swift tests"),
     ],
@@ -127,7 +129,7 @@ def test_stopping_reaches_a_descendant_that_has_its_own_session_and_ignores_sigt
 def test_sigterm_stops_the_running_command() -> None:
     program = """
 import processes
-processes.exit_on_signals()
+processes.note_signals()
 child = processes.start_in_background(["sleep", "600"], log=None)
 processes.wait_for(child, meanwhile=lambda: print(child.pid, flush=True))
 """
@@ -137,3 +139,65 @@ processes.wait_for(child, meanwhile=lambda: print(child.pid, flush=True))
         runner.terminate()
         assert runner.wait() == 128 + signal.SIGTERM
     assert not is_running(child)
+
+
+def test_a_signal_inside_popen_does_not_keep_its_lock():
+    program = """
+import os, signal, threading, processes
+class Lock:
+    "Gets the signal when it has just been taken."
+    def __init__(self): self.lock = threading.Lock()
+    def release(self): self.lock.release()
+    def __enter__(self): self.lock.acquire()
+    def __exit__(self, *_): self.lock.release()
+    def acquire(self, *arguments):
+        is_taken = self.lock.acquire(*arguments)
+        os.kill(os.getpid(), signal.SIGTERM)
+        return is_taken
+processes.note_signals()
+child = processes.start_in_background(["sleep", "600"], log=None)
+child._waitpid_lock = Lock()
+processes.wait_for(child, meanwhile=lambda: None)
+"""
+    assert subprocess.run([sys.executable, "-c", program], cwd=RUNNER, timeout=120).returncode == 128 + signal.SIGTERM
+
+
+def test_a_command_that_hangs_is_stopped():
+    failure = run_part(Part("stuck", [Command(["sleep", "600"], own_limit_seconds=0.1)]))
+    assert failure and "FAILED with status 124" in failure.summary and "stopped sleep 600" in failure.summary
+
+
+def test_a_swift_test_that_hangs_is_named(tmp_path):
+    started = ({"kind": "testStarted", "testID": name} for name in ("M.S", "M.S/a()", "M.S/b()"))
+    events = write_events(tmp_path / "events", *started, {"kind": "testEnded", "testID": "M.S/a()"})
+    script = f'cp {events} "$2"; sleep 600'
+    failure = run_part(Part("stuck", [Command(["sh", "-c", script, "sh"], writes_events=True, own_limit_seconds=3)]))
+    assert failure and [line for line in failure.summary.splitlines() if "did not end" in line] == ["gaia: did not end: M.S/b()"]
+
+
+def test_a_part_builds_only_what_it_needs():
+    assert parse(["lint", "runner"]).targets == []
+    assert parse(["python"]).targets == ["gaia", "test-servers"]
+    assert parse(["--filter", "FleetStoreTests.LeaseTests"]).targets == ["FleetStoreTests", "test-servers"]
+    for name in ("engine", "subsystems", "browser", "simulation"):
+        assert not {"gaia", "gaia-lab"} & set(parse([name]).targets), name
+    assert {"FleetProcessTests", "gaia", "locking-service"} <= set(parse(["--filter", "FleetProcessTests"]).targets)
+
+
+@pytest.mark.parametrize("pattern", ["LeaseTests", "FleetStoreTests.A|Other", "Fuzz"])
+def test_a_filter_that_names_no_single_target_builds_all_tests(pattern):
+    assert set(targets.folders()) <= set(parse(["--filter", pattern]).targets)
+
+
+def test_each_swift_test_target_is_in_one_short_part():
+    planned = [target for part in parse([]).parts if part.name != "simulation" for target in part.needs]
+    assert sorted(target for target in planned if target.endswith("Tests")) == sorted(targets.folders())
+
+
+def test_tests_are_linted_and_only_source_is_type_checked():
+    source, test = "Tools/has_versions.py", "Tests/Runner/test_runner.py"
+    checked = {}
+    for command, _ in lint.commands([source, test, "gaia"], fixes=False):
+        checked.setdefault(Path(command[0]).name, set()).update(command)
+    assert {ROOT / source, ROOT / test} <= checked["ruff"] and "gaia" in checked["shellcheck"]
+    assert ROOT / source in checked["mypy"] and ROOT / test not in checked["mypy"]

@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetChaos
 import FleetModel
@@ -48,7 +49,7 @@ private func thrown(_ body: () async throws -> Void) async throws -> FleetClient
 
 private func identity(_ key: String) -> JobIdentity { JobIdentity(subsystem: Work.type.subsystem, key: key) }
 
-@Suite("The Swift client", .timeLimit(.minutes(30)))
+@Suite("The Swift client", .wholeProduct, .timeLimit(.minutes(30)))
 struct ClientTests {
     let recorder = Recorder()
 

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -7,7 +8,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The Swift client and the ledger", .timeLimit(.minutes(30)))
+@Suite("The Swift client and the ledger", .wholeProduct, .timeLimit(.minutes(30)))
 struct HandleTests {
     private let recorder = Recorder()
 

@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -9,7 +10,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("What send says and refuses", .timeLimit(.minutes(30)))
+@Suite("What send says and refuses", .wholeProduct, .timeLimit(.minutes(30)))
 struct SendingTests {
     private let recorder = Recorder()
     private let hour = JobOptions(delay: .hours(1))

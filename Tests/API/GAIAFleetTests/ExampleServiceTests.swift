@@ -1,10 +1,11 @@
+import FeatureTestKit
 import FleetModel
 import FleetTestKit
 import Glibc
 import TestSupport
 import Testing
 
-@Suite("The example service", .timeLimit(.minutes(30)))
+@Suite("The example service", .wholeProduct, .timeLimit(.minutes(30)))
 struct ExampleServiceTests {
     @Test("It runs its job, rejects an invalid payload, and drains")
     func greets() async throws {

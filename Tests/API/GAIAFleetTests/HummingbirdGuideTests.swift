@@ -1,4 +1,5 @@
 import CurlClient
+import FeatureTestKit
 import FleetStack
 import FleetTestKit
 import Foundation
@@ -53,7 +54,7 @@ private struct Shop: Sendable {
     }
 }
 
-@Suite("The guide to Hummingbird", .timeLimit(.minutes(30)), .enabled(if: program != nil))
+@Suite("The guide to Hummingbird", .wholeProduct, .timeLimit(.minutes(30)), .enabled(if: program != nil))
 struct HummingbirdGuideTests {
     private let tea = #"{"item": "tea", "count": 3}"#
 

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetConfiguration
 import FleetModel
 import FleetObservability
@@ -46,7 +47,7 @@ private struct Shop {
     }
 }
 
-@Suite("The settings of a user's worker")
+@Suite("The settings of a user's worker", .wholeProduct)
 struct OwnWorkerSettingsTests {
     private static let servers = [
         "GAIA_AMQP_URL": "amqp://user:password@127.0.0.1:1/", "GAIA_DATABASE_URL": "postgres://user@127.0.0.1:1/gaia",
@@ -176,7 +177,7 @@ struct OwnWorkerSettingsTests {
     }
 }
 
-@Suite("Schedules and dependencies of a user's worker", .timeLimit(.minutes(30)))
+@Suite("Schedules and dependencies of a user's worker", .wholeProduct, .timeLimit(.minutes(30)))
 struct OwnWorkerTests {
     private func settings(_ fleet: TestFleet, _ more: [String: String] = [:]) throws -> FleetConfiguration {
         var environment = fleet.place.environment.merging(more) { $1 }

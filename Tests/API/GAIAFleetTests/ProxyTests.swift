@@ -1,6 +1,8 @@
+import FeatureTestKit
 import FleetConfiguration
 import FleetModel
 import FleetStack
+import FleetTestKit
 import Foundation
 import GAIAFleetSubsystems
 import TestSupport
@@ -112,7 +114,7 @@ private struct Network {
     }
 }
 
-@Suite("An outbound proxy", .serialized, .timeLimit(.minutes(30)))
+@Suite("An outbound proxy", .wholeProduct, .serialized, .timeLimit(.minutes(30)))
 struct ProxyTests {
     @Test("Jobs go through the proxy, under the address policy", arguments: [BuiltInSubsystem.api, .network, .browser])
     func through(subsystem: BuiltInSubsystem) async throws {

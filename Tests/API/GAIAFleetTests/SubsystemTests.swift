@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetStore
 import FleetTestKit
 import Foundation
@@ -24,7 +25,7 @@ private struct Printers: Subsystem {
     func close() async { events.update { $0.append("\(name) closed") } }
 }
 
-@Suite("Subsystems in a user's worker", .timeLimit(.minutes(30)))
+@Suite("Subsystems in a user's worker", .wholeProduct, .timeLimit(.minutes(30)))
 struct SubsystemTests {
     private let events = ObservedValue<[String]>([])
 

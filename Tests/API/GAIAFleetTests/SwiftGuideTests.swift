@@ -1,10 +1,11 @@
+import FeatureTestKit
 import FleetTestKit
 import Foundation
 import TestSupport
 import Testing
 
 /// `./gaia test examples` builds docs/examples/greeter as a package of its own, runs its tests, and sets `GAIA_TEST_GREETER`.
-@Suite("The guide to Swift", .timeLimit(.minutes(30)))
+@Suite("The guide to Swift", .wholeProduct, .timeLimit(.minutes(30)))
 struct SwiftGuideTests {
     private static let programs = ProcessInfo.processInfo.environment["GAIA_TEST_GREETER"]
 

@@ -558,9 +558,4 @@ extension Ledger {
             traceparent: nil,
             workflows: EnqueuedJobs(LedgerWorkflows(store: store)))
     }
-
-    /// The first column of each row.
-    func lines(_ sql: String) async throws -> [String] {
-        try await pool.execute(PostgresStatement(name: "test-\(sql.hashValue)", sql: sql)).map { try $0.get(0) }
-    }
 }

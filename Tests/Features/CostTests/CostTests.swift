@@ -1,9 +1,10 @@
+import FeatureTestKit
 import FleetTestKit
 import Testing
 
 /// Times are too noisy to show that a job has become more expensive, but counts are not. Each test takes one job along each
 /// ``JobPath``, with the calls that workers, `gaia web` and the leader make for it.
-@Suite("What one job costs the database", .timeLimit(.minutes(30)))
+@Suite("What one job costs the database", .wholeProduct, .timeLimit(.minutes(30)))
 struct CostTests {
     /// What PostgreSQL knows about the tables when it makes the plans.
     enum Statistics: CaseIterable {

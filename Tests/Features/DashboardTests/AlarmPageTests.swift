@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStore
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Causes and alarms on the pages", .serialized, .timeLimit(.minutes(30)))
+@Suite("Causes and alarms on the pages", .wholeProduct, .serialized, .timeLimit(.minutes(30)))
 struct AlarmPageTests {
     private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
 

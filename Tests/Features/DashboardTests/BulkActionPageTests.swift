@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -5,7 +6,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The dashboard: bulk actions", .serialized, .timeLimit(.minutes(30)))
+@Suite("The dashboard: bulk actions", .wholeProduct, .serialized, .timeLimit(.minutes(30)))
 struct BulkActionPageTests {
     private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
 

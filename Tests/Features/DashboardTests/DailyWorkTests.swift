@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -5,7 +6,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("What operators do every day", .serialized, .timeLimit(.minutes(30)))
+@Suite("What operators do every day", .wholeProduct, .serialized, .timeLimit(.minutes(30)))
 struct DailyWorkTests {
     private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
 

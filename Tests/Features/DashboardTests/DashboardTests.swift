@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStore
@@ -13,7 +14,7 @@ import WebTestKit
 
 @testable import FleetChaos
 
-@Suite("The dashboard", .serialized, .timeLimit(.minutes(30)))
+@Suite("The dashboard", .wholeProduct, .serialized, .timeLimit(.minutes(30)))
 struct DashboardTests {
     private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
     private static let hostile = "'\"></textarea><script>alert(1)</script><img src=x>\u{202E}שלום"

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The pages of features", .serialized, .timeLimit(.minutes(30)))
+@Suite("The pages of features", .wholeProduct, .serialized, .timeLimit(.minutes(30)))
 struct FeaturePageTests {
     private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
 

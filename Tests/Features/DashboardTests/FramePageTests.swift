@@ -1,10 +1,12 @@
 import DevTools
+import FeatureTestKit
 import FleetModel
+import FleetTestKit
 import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The frame of the pages", .long, .serialized, .timeLimit(.minutes(30)))
+@Suite("The frame of the pages", .wholeProduct, .long, .serialized, .timeLimit(.minutes(30)))
 struct FramePageTests {
     private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
 

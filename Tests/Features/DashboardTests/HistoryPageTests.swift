@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The history in the dashboard", .serialized, .timeLimit(.minutes(30)))
+@Suite("The history in the dashboard", .wholeProduct, .serialized, .timeLimit(.minutes(30)))
 struct HistoryPageTests {
     private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
     private static let type = Work.type.name

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -7,7 +8,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("What did this job log?", .serialized, .timeLimit(.minutes(30)))
+@Suite("What did this job log?", .wholeProduct, .serialized, .timeLimit(.minutes(30)))
 struct JobLogPageTests {
     private static let patient = ["GAIA_PAGES_TIMEOUT_MS": "120000"]
     private static let hostile = "<img src=x>\u{1B}]0;title\u{7}\u{202E}\0\nforged"

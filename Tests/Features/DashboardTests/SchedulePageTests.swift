@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -5,7 +6,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Does this schedule work?", .long, .serialized, .timeLimit(.minutes(30)))
+@Suite("Does this schedule work?", .wholeProduct, .long, .serialized, .timeLimit(.minutes(30)))
 struct SchedulePageTests {
     private static func schedule(_ name: String) throws -> CronSchedule {
         try CronSchedule(

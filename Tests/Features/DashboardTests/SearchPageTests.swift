@@ -1,10 +1,11 @@
+import FeatureTestKit
 import FleetStore
 import FleetTestKit
 import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The dashboard: search", .long, .serialized, .timeLimit(.minutes(30)))
+@Suite("The dashboard: search", .wholeProduct, .long, .serialized, .timeLimit(.minutes(30)))
 struct SearchPageTests {
     @Test("An operator finds the jobs of a customer in Chromium: the newest first, with their total")
     func customer() async throws {

@@ -1,4 +1,5 @@
 import DevTools
+import FeatureTestKit
 import FleetModel
 import FleetTestKit
 import Foundation
@@ -7,7 +8,7 @@ import Testing
 import WebTestKit
 
 /// Getting and putting files is tested from outside, in Tests/Product/test_files.py.
-@Suite("Files in a browser", .timeLimit(.minutes(30)))
+@Suite("Files in a browser", .wholeProduct, .timeLimit(.minutes(30)))
 struct ServingTests {
     private static let script = "localStorage.ran = 1"
     /// One pixel.

@@ -1,10 +1,11 @@
+import FeatureTestKit
 import FleetTestKit
 import Foundation
 import TestSupport
 import Testing
 
 /// The checks are in `Resources/gateway-clients.py`, which runs `gaia gateway` with the real HAProxy.
-@Suite("The gateway", .timeLimit(.minutes(30)))
+@Suite("The gateway", .wholeProduct, .timeLimit(.minutes(30)))
 struct GatewayTests {
     private func run(_ scenario: String) async throws {
         try await Isolated.use { place in

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStack
 import FleetStore
@@ -10,7 +11,7 @@ import WebTestKit
 
 @testable import GatewayFeature
 
-@Suite("Service registry", .timeLimit(.minutes(30)))
+@Suite("Service registry", .wholeProduct, .timeLimit(.minutes(30)))
 struct RegistryTests {
     @Test("A service with a failing instance, or with a route and no instance, has an alarm", .long)
     func alarms() async throws {

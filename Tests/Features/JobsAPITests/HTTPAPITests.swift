@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStore
@@ -8,7 +9,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("HTTP API", .timeLimit(.minutes(30)))
+@Suite("HTTP API", .wholeProduct, .timeLimit(.minutes(30)))
 struct HTTPAPITests {
     @Test("A job can be enqueued and shown. The same job again is a duplicate, another one with its key is a conflict")
     func one() async throws {

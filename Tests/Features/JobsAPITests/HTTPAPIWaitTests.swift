@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -5,7 +6,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("HTTP API: waiting for a result", .timeLimit(.minutes(30)))
+@Suite("HTTP API: waiting for a result", .wholeProduct, .timeLimit(.minutes(30)))
 struct HTTPAPIWaitTests {
     /// Jobs that run until the gate opens.
     private func gated(_ recorder: Recorder, _ gate: Gate) -> JobDefinition {

@@ -1,5 +1,6 @@
 import AMQPClient
 import AllFeatures
+import FeatureTestKit
 import FleetBroker
 import FleetHost
 import FleetModel
@@ -9,7 +10,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("HTTP API: what a token can do with jobs", .timeLimit(.minutes(30)))
+@Suite("HTTP API: what a token can do with jobs", .wholeProduct, .timeLimit(.minutes(30)))
 struct JobGrantTests {
     /// Sends requests with one token.
     private struct Client {

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -5,7 +6,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("HTTP API: the names that a token's job touches", .timeLimit(.minutes(30)))
+@Suite("HTTP API: the names that a token's job touches", .wholeProduct, .timeLimit(.minutes(30)))
 struct NameGrantTests {
     private struct Client {
         let web: HTTPFleet

@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStore
@@ -7,7 +8,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The ways to send a signal", .timeLimit(.minutes(30)))
+@Suite("The ways to send a signal", .wholeProduct, .timeLimit(.minutes(30)))
 struct SignalEntranceTests {
     enum Entrance: CaseIterable { case http, amqp, command, remoteCommand }
 

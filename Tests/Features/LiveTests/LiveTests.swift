@@ -2,6 +2,7 @@ import AMQPClient
 import AddressPolicy
 import BrowserPool
 import DevTools
+import FeatureTestKit
 import FleetChaos
 import FleetModel
 import FleetStack
@@ -13,7 +14,7 @@ import Testing
 import WebTestKit
 
 /// Most checks are in `Resources/live-clients.py`, which uses the packages websockets, PyJWT and pika.
-@Suite("Live events", .timeLimit(.minutes(30)))
+@Suite("Live events", .wholeProduct, .timeLimit(.minutes(30)))
 struct LiveTests {
     /// So little memory that most past events come from the broker.
     private static let settings = [

@@ -1,4 +1,5 @@
 import Credentials
+import FeatureTestKit
 import FleetModel
 import FleetTestKit
 import FleetWeb
@@ -7,7 +8,7 @@ import Testing
 
 @testable import MemoryFeature
 
-@Suite("Embedding memories", .timeLimit(.minutes(30)))
+@Suite("Embedding memories", .wholeProduct, .timeLimit(.minutes(30)))
 struct MemoryEmbeddingTests {
     @Test("If the service refuses the key, its file is read again")
     func changedKey() async throws {

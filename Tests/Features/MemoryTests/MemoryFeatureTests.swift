@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetDispatcher
 import FleetStore
 import FleetTestKit
@@ -10,7 +11,7 @@ import WebTestKit
 
 @testable import MemoryFeature
 
-@Suite("Memory as a feature", .timeLimit(.minutes(30)))
+@Suite("Memory as a feature", .wholeProduct, .timeLimit(.minutes(30)))
 struct MemoryFeatureTests {
     @Test("Every error code is documented in docs/reference/jobs")
     func errorCodes() throws {

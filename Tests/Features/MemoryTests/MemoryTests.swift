@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetTestKit
 import Foundation
@@ -7,7 +8,7 @@ import Testing
 import WebTestKit
 
 /// With real processes. The other suites have the rules for searching and embedding.
-@Suite("Memories over HTTP and AMQP", .timeLimit(.minutes(30)))
+@Suite("Memories over HTTP and AMQP", .wholeProduct, .timeLimit(.minutes(30)))
 struct MemoryTests {
     private struct Client {
         let web: HTTPFleet

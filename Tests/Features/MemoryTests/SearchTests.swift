@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetTestKit
 import FleetWeb
@@ -7,7 +8,7 @@ import Testing
 
 @testable import MemoryFeature
 
-@Suite("Searching memories", .timeLimit(.minutes(30)))
+@Suite("Searching memories", .wholeProduct, .timeLimit(.minutes(30)))
 struct MemorySearchTests {
     @Test("A memory is found at once by the stems of its language, and rare words count most")
     func text() async throws {

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetStore
 import FleetTestKit
 import Foundation
@@ -7,7 +8,7 @@ import Testing
 
 @testable import MemoryFeature
 
-@Suite("Words of memories in any script", .timeLimit(.minutes(30)))
+@Suite("Words of memories in any script", .wholeProduct, .timeLimit(.minutes(30)))
 struct MemorySpellingTests {
     /// A bar divides words that have no space between them.
     private static let texts = [

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetTestKit
 import FleetWeb
@@ -6,7 +7,7 @@ import Testing
 
 @testable import MemoryFeature
 
-@Suite("Storing and deleting memories", .timeLimit(.minutes(30)))
+@Suite("Storing and deleting memories", .wholeProduct, .timeLimit(.minutes(30)))
 struct MemoryStoreTests {
     private static func refusal(_ body: () async throws -> Any) async -> String? {
         await #expect(throws: Problem.self) { _ = try await body() }?.code

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The first run of a pull worker", .timeLimit(.minutes(30)))
+@Suite("The first run of a pull worker", .wholeProduct, .timeLimit(.minutes(30)))
 struct FirstRunTests {
     private func register(for subsystems: String, _ pull: PullFleet) async throws -> HTTPAnswer {
         try await pull.post("", #"{"name": "n", "host": "h", "subsystems": \#(subsystems)}"#)

@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetTestKit
@@ -7,7 +8,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("A full gaia.dead", .long, .timeLimit(.minutes(30)))
+@Suite("A full gaia.dead", .wholeProduct, .long, .timeLimit(.minutes(30)))
 struct FullDeadQueueTests {
     @Test("Valid jobs reach Swift workers and pull workers, gaia.unroutable is served, and no invalid message is lost")
     func validJobsGoOn() async throws {

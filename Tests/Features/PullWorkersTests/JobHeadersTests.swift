@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStore
@@ -8,7 +9,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The headers of a job", .timeLimit(.minutes(30)))
+@Suite("The headers of a job", .wholeProduct, .timeLimit(.minutes(30)))
 struct JobHeadersTests {
     private struct Note: JobParameters {
         static let type: JobType = "notes.write.v1"

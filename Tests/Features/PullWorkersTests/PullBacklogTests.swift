@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import PullWorkersFeature
 import TestSupport
 import Testing
 
-@Suite("Pull workers on the backlog", .timeLimit(.minutes(30)))
+@Suite("Pull workers on the backlog", .features("pull-workers", "sessions"), .timeLimit(.minutes(30)))
 struct PullBacklogTests {
     private func withSubsystem(isRepeatable: Bool = true, _ body: @Sendable (PullLedger) async throws -> Void)
         async throws

@@ -1,10 +1,11 @@
+import FeatureTestKit
 import FleetModel
 import FleetTestKit
 import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Pull workers that complete and claim in one request", .timeLimit(.minutes(30)))
+@Suite("Pull workers that complete and claim in one request", .wholeProduct, .timeLimit(.minutes(30)))
 struct PullBatchTests {
     /// The members that complete these jobs and claim the next.
     private static func completing(_ jobs: [JSONValue], request: String, atMost count: Int) -> String {

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import PullWorkersFeature
 import TestSupport
 import Testing
 
-@Suite("Claims and leases of pull workers", .timeLimit(.minutes(30)))
+@Suite("Claims and leases of pull workers", .features("pull-workers", "sessions"), .timeLimit(.minutes(30)))
 struct PullClaimTests {
     @Test("A repeated request gets the same answer, even after the job has run again")
     func repeats() async throws {

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -28,7 +29,7 @@ extension HTTPAnswer {
     var word: String { json["code"]?.string ?? "\(status)" }
 }
 
-@Suite("Workflows, locks and limits of pull workers", .timeLimit(.minutes(30)))
+@Suite("Workflows, locks and limits of pull workers", .wholeProduct, .timeLimit(.minutes(30)))
 struct PullContextTests {
     private let name = #", "name": "n""#
 

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetConfiguration
 import FleetHost
 import FleetStatus
@@ -8,7 +9,7 @@ import SessionsFeature
 import TestSupport
 import Testing
 
-@Suite("The doctor's faults of pull workers", .long, .timeLimit(.minutes(30)))
+@Suite("The doctor's faults of pull workers", .features("pull-workers", "sessions"), .long, .timeLimit(.minutes(30)))
 struct PullFaultTests {
     @Test("Each fault has its own cause, and a healthy fleet has none")
     func faults() async throws {

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The history of pull workers", .timeLimit(.minutes(30)))
+@Suite("The history of pull workers", .wholeProduct, .timeLimit(.minutes(30)))
 struct PullHistoryTests {
     @Test("Their jobs are counted and timed once, also if a request is repeated", .long)
     func counts() async throws {

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The logs of pull workers", .timeLimit(.minutes(30)))
+@Suite("The logs of pull workers", .wholeProduct, .timeLimit(.minutes(30)))
 struct PullLogTests {
     private let identity = JobIdentity(subsystem: "demo", key: "k")
 

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -10,7 +11,7 @@ extension HTTPAnswer {
     fileprivate var lacks: String { json["grant"]?.string ?? word }
 }
 
-@Suite("The names that the jobs of a pull worker touch", .timeLimit(.minutes(30)))
+@Suite("The names that the jobs of a pull worker touch", .wholeProduct, .timeLimit(.minutes(30)))
 struct PullNameTests {
     /// A worker with these grants, and its running job in the run `may`.
     private func working(_ admin: PullFleet, on key: String, _ grants: String...) async throws -> (

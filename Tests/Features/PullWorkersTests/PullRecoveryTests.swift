@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -7,7 +8,9 @@ import SessionsFeature
 import TestSupport
 import Testing
 
-@Suite("Pull workers with deadlines, lost messages and restores", .timeLimit(.minutes(30)))
+@Suite(
+    "Pull workers with deadlines, lost messages and restores", .features("pull-workers", "sessions"),
+    .timeLimit(.minutes(30)))
 struct PullRecoveryTests {
     /// Makes the ledger look as if it had been in another database.
     private static let move = "select fixture.pretend_restore()"

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Finished work stays finished, with pull workers", .timeLimit(.minutes(30)))
+@Suite("Finished work stays finished, with pull workers", .wholeProduct, .timeLimit(.minutes(30)))
 struct PullResultTests {
     @Test("A job has succeeded if its output is too large, is refused by the database, or cannot be sent")
     func outputs() async throws {

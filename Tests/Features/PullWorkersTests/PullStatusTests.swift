@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("What the fleet shows about pull workers", .timeLimit(.minutes(30)))
+@Suite("What the fleet shows about pull workers", .wholeProduct, .timeLimit(.minutes(30)))
 struct PullStatusTests {
     private static let types =
         #", "types": [{"name": "demo.greet.v1", "timeout_ms": 3600000}, {"name": "demo.other.v1"}]"#

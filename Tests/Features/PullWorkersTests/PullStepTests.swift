@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -43,7 +44,7 @@ extension PullFleet {
     }
 }
 
-@Suite("Steps of pull workers", .timeLimit(.minutes(30)))
+@Suite("Steps of pull workers", .wholeProduct, .timeLimit(.minutes(30)))
 struct PullStepTests {
     @Test("A result that is committed while its attempt ends keeps the job from becoming indeterminate")
     func lateRecord() async throws {

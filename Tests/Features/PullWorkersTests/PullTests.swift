@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetDispatcher
 import FleetModel
 import FleetStore
@@ -10,7 +11,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Pull workers", .timeLimit(.minutes(30)))
+@Suite("Pull workers", .wholeProduct, .timeLimit(.minutes(30)))
 struct PullTests {
     @Test("Jobs from AMQP, HTTP, SQL and cron reach a pull worker, and each producer gets its result")
     func entrances() async throws {

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -30,7 +31,7 @@ extension PullFleet {
     }
 }
 
-@Suite("Retries, undo and branches of pull workers", .timeLimit(.minutes(30)))
+@Suite("Retries, undo and branches of pull workers", .wholeProduct, .timeLimit(.minutes(30)))
 struct PullUndoTests {
     private static let busy = #", "code": "http.503", "message": "busy", "attempts": 2, "backoff": "fixed 10ms""#
     private static let refused = #", "kind": "permanent", "code": "refused", "message": "no""#

@@ -1,10 +1,11 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
 import TestSupport
 import Testing
 
-@Suite("The same rules for all kinds of worker", .timeLimit(.minutes(30)))
+@Suite("The same rules for all kinds of worker", .features("pull-workers", "sessions"), .timeLimit(.minutes(30)))
 struct SameRulesTests {
     @Test("Each history of a job has the same end", arguments: WorkerKind.allCases, [true, false])
     func histories(kind: WorkerKind, isRepeatable: Bool) async throws {

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetHost
 import FleetModel
 import FleetStore
@@ -8,7 +9,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Pull workers without the feature sessions", .timeLimit(.minutes(30)))
+@Suite("Pull workers without the feature sessions", .wholeProduct, .timeLimit(.minutes(30)))
 struct WithoutSessionsTests {
     @Test("There is no subsystem session, and a job of another subsystem is stored, claimed and completed")
     func job() async throws {

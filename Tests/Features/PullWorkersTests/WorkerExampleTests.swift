@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetTestKit
 import Foundation
@@ -7,7 +8,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The examples of pull workers", .long, .timeLimit(.minutes(30)))
+@Suite("The examples of pull workers", .wholeProduct, .long, .timeLimit(.minutes(30)))
 struct WorkerExampleTests {
     private let folder = "\(Program.root)/docs/examples"
 

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -7,7 +8,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("The tables of pull workers and sessions beside the engine", .timeLimit(.minutes(30)))
+@Suite("The tables of pull workers and sessions beside the engine", .wholeProduct, .timeLimit(.minutes(30)))
 struct FeatureIsolationTests {
     /// Registers the worker `lost`, which claims the task `task` and the job `job`.
     private func startWork(_ pull: PullFleet) async throws {

@@ -1,4 +1,5 @@
 import AllFeatures
+import FeatureTestKit
 import FleetModel
 import FleetTestKit
 import Foundation
@@ -10,7 +11,7 @@ import struct FleetHost.Features
 import struct FleetMCP.MCPContext
 
 /// The steps and checks of each test are in Resources/mcp-client.py. Its client is the official Python SDK.
-@Suite("gaia mcp", .timeLimit(.minutes(30)))
+@Suite("gaia mcp", .wholeProduct, .timeLimit(.minutes(30)))
 struct MCPTests {
     private func run(_ scenario: String, environment: [String: String]) async throws {
         let run = try await Program.run(

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -7,7 +8,7 @@ import SessionsFeature
 import TestSupport
 import Testing
 
-@Suite("Which task a session gets", .timeLimit(.minutes(30)))
+@Suite("Which task a session gets", .wholeProduct, .timeLimit(.minutes(30)))
 struct PullChoiceTests {
     @Test("The order is priority, own lesson, lessons of the current hours, age")
     func order() async throws {

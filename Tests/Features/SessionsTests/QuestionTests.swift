@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -8,7 +9,7 @@ import SessionsFeature
 import TestSupport
 import Testing
 
-@Suite("A question and its answer belong to the task", .timeLimit(.minutes(30)))
+@Suite("A question and its answer belong to the task", .wholeProduct, .timeLimit(.minutes(30)))
 struct QuestionTests {
     /// Why the ledger refuses an answer; empty if it takes it.
     private func answer(_ number: Int, _ pull: PullLedger, with text: String = "Yes") async throws -> String {

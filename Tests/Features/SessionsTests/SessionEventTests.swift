@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -5,7 +6,7 @@ import PullWorkersFeature
 import TestSupport
 import Testing
 
-@Suite("Events about sessions", .timeLimit(.minutes(30)))
+@Suite("Events about sessions", .wholeProduct, .timeLimit(.minutes(30)))
 struct SessionEventTests {
     @Test("Each registration and each claim has one event at its start and one at its end, however it ends")
     func facts() async throws {

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStack
 import FleetStore
@@ -10,7 +11,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Operator tools with sessions", .long, .timeLimit(.minutes(30)))
+@Suite("Operator tools with sessions", .wholeProduct, .long, .timeLimit(.minutes(30)))
 struct SessionToolTests {
     /// Enqueues a task, and waits until it is offered.
     private func offer(_ pull: PullFleet, _ key: String, _ members: String) async throws {

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStack
 import FleetStore
@@ -9,7 +10,7 @@ import Testing
 
 @testable import UsabilityFeature
 
-@Suite("Alerts behind a backlog of events", .timeLimit(.minutes(30)))
+@Suite("Alerts behind a backlog of events", .wholeProduct, .timeLimit(.minutes(30)))
 struct AlertBacklogTests {
     private static let enqueue = PostgresStatement(
         name: "test-enqueue-batch", sql: "select gaia.enqueue_known('usability.record.v1', $1::jsonb, $2)")

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStack
 import FleetTestKit
@@ -8,7 +9,7 @@ import Testing
 @testable import UsabilityFeature
 
 /// Real processes are killed at each step from a batch to the event about its alert.
-@Suite("Alerts and crashes", .timeLimit(.minutes(30)))
+@Suite("Alerts and crashes", .wholeProduct, .timeLimit(.minutes(30)))
 struct AlertCrashTests {
     private static let settings = ["GAIA_WORKER_SUBSYSTEMS": "usability"]
 

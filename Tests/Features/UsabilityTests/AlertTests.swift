@@ -1,9 +1,11 @@
+import FeatureTestKit
 import FleetModel
+import FleetTestKit
 import Testing
 
 @testable import UsabilityFeature
 
-@Suite("Alerts", .timeLimit(.minutes(30)))
+@Suite("Alerts", .wholeProduct, .timeLimit(.minutes(30)))
 struct AlertTests {
     @Test("An alert escalates, is acknowledged and closed, and each step is one event")
     func life() async throws {

@@ -1,10 +1,11 @@
+import FeatureTestKit
 import FleetStack
 import FleetTestKit
 import Foundation
 import TestSupport
 import Testing
 
-@Suite("Classroom demo", .long, .timeLimit(.minutes(30)))
+@Suite("Classroom demo", .wholeProduct, .long, .timeLimit(.minutes(30)))
 struct ClassroomDemoTests {
     @Test("The classroom demo prints a code and an alert, and cleans up after Ctrl-C")
     func classroomDemo() async throws {

@@ -1,4 +1,6 @@
+import FeatureTestKit
 import FleetModel
+import FleetTestKit
 import FoundationEssentials
 import TestSupport
 import Testing
@@ -52,7 +54,7 @@ private struct Script {
     }
 }
 
-@Suite("The struggle detector")
+@Suite("The struggle detector", .wholeProduct)
 struct DetectorTests {
     @Test(
         "Right retries do not hide missed first tries, but right first tries end the episode",

@@ -1,10 +1,12 @@
+import FeatureTestKit
 import FleetModel
+import FleetTestKit
 import FoundationEssentials
 import Testing
 
 @testable import UsabilityFeature
 
-@Suite("Evaluation")
+@Suite("Evaluation", .wholeProduct)
 struct EvaluationTests {
     private static let start = Date(timeIntervalSince1970: 1_800_000_000)
 

@@ -1,10 +1,12 @@
+import FeatureTestKit
 import FleetModel
+import FleetTestKit
 import FoundationEssentials
 import Testing
 
 @testable import UsabilityFeature
 
-@Suite("Events in partitions and in a hypertable", .timeLimit(.minutes(30)))
+@Suite("Events in partitions and in a hypertable", .wholeProduct, .timeLimit(.minutes(30)))
 struct StorageContractTests {
     @Test("Repeated, late and unordered events are stored and counted once", arguments: TestSchool.Storage.available)
     func repeats(_ storage: TestSchool.Storage) async throws {

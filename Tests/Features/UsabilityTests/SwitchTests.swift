@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetTestKit
 import TestSupport
 import Testing
@@ -5,7 +6,7 @@ import WebTestKit
 
 @testable import UsabilityFeature
 
-@Suite("Metrics, detection and the teacher's pages have a switch each", .timeLimit(.minutes(30)))
+@Suite("Metrics, detection and the teacher's pages have a switch each", .wholeProduct, .timeLimit(.minutes(30)))
 struct SwitchTests {
     @Test(
         "Metrics and detection work without each other, and a repeat never counts twice", arguments: [false, true],

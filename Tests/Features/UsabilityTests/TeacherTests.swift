@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -11,7 +12,7 @@ import WebTestKit
 @testable import FleetChaos
 @testable import UsabilityFeature
 
-@Suite("The teachers' pages", .serialized, .timeLimit(.minutes(30)))
+@Suite("The teachers' pages", .wholeProduct, .serialized, .timeLimit(.minutes(30)))
 struct TeacherTests {
     private static let hostile = "'\"><script>alert(1)</script><img src=x>\u{202E}שלום"
 

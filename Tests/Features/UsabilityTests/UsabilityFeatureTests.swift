@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetDispatcher
 import FleetModel
 import FleetStore
@@ -8,7 +9,7 @@ import Testing
 
 @testable import UsabilityFeature
 
-@Suite("Usability as a feature", .timeLimit(.minutes(30)))
+@Suite("Usability as a feature", .wholeProduct, .timeLimit(.minutes(30)))
 struct UsabilityFeatureTests {
     @Test("Every error code is documented in docs/reference/jobs")
     func errorCodes() throws {

@@ -1,5 +1,6 @@
 import AMQPClient
 import AllFeatures
+import FeatureTestKit
 import FleetBroker
 import FleetConfiguration
 import FleetHost
@@ -12,7 +13,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Turning features off")
+@Suite("Turning features off", .wholeProduct)
 struct FeatureTests {
     private struct Named: Feature {
         let name: String

@@ -1,11 +1,13 @@
 import AllFeatures
+import FeatureTestKit
 import FleetDispatcher
 import FleetHost
 import FleetModel
+import FleetTestKit
 import FleetWeb
 import Testing
 
-@Suite("Marked names, and the grants for them")
+@Suite("Marked names, and the grants for them", .wholeProduct)
 struct MarkTests {
     /// Members that sound like paths, but are not under a root.
     private static let notPaths: Set<String> = [

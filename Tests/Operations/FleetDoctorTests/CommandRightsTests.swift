@@ -1,5 +1,6 @@
 import AMQPClient
 import AllFeatures
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStack
@@ -14,7 +15,7 @@ import Testing
 import struct FleetHost.Features
 
 /// Runs the commands in the table of `docs/reference/roles.md`.
-@Suite("Commands and roles", .timeLimit(.minutes(30)))
+@Suite("Commands and roles", .wholeProduct, .timeLimit(.minutes(30)))
 struct CommandRightsTests {
     /// A command of the table, and the roles that can run it.
     private struct Row {

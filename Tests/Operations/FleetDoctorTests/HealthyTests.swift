@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStack
@@ -11,7 +12,7 @@ import Testing
 
 @testable import FleetDoctor
 
-@Suite("gaia doctor on a healthy deployment", .timeLimit(.minutes(30)))
+@Suite("gaia doctor on a healthy deployment", .wholeProduct, .timeLimit(.minutes(30)))
 struct HealthyTests {
     /// The settings of `gaia doctor`, with the minimum permissions. It tries each login only once, so they get time.
     private func environment(_ deployment: HealthyDeployment, management: String?) throws -> [String: String] {

@@ -1,5 +1,6 @@
 import AMQPClient
 import AllFeatures
+import FeatureTestKit
 import FleetHost
 import FleetStack
 import FleetStatus
@@ -9,7 +10,7 @@ import Testing
 
 @testable import FleetDoctor
 
-@Suite("Configuration files and addresses")
+@Suite("Configuration files and addresses", .wholeProduct)
 struct ReadingTests {
     @Test(
         "The consumer timeout is read from both formats of RabbitMQ's files",

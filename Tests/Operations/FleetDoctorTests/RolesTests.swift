@@ -1,4 +1,5 @@
 import AllFeatures
+import FeatureTestKit
 import FleetBroker
 import FleetHost
 import FleetModel
@@ -9,7 +10,7 @@ import TestSupport
 import Testing
 
 /// Tests `configs/postgresql/roles.sql` with a real database.
-@Suite("Database roles", .timeLimit(.minutes(30)))
+@Suite("Database roles", .wholeProduct, .timeLimit(.minutes(30)))
 struct RolesTests {
     @Test("Dispatcher and worker can run jobs with their roles, and a monitor can read the ledger")
     func work() async throws {

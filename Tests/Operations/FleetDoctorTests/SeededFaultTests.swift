@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStatus
@@ -55,6 +56,11 @@ struct SeededFault: Sendable, CustomTestStringConvertible {
             }
         },
         SeededFault(.queueKind) { try await $0.replaceQueue { $0 = ["x-queue-type": .string("classic")] } },
+        SeededFault(.moveUnfinished) { deployment in
+            let gate = QueueMove(of: FleetBroker.jobsQueue(HealthyDeployment.unserved)).gate
+            let exchanges = [QueueMove.mark, gate].map { AMQPExchange(name: $0, kind: "fanout") }
+            try await deployment.place.withBroker { try await $0.declare(AMQPTopology(exchanges: exchanges)) }
+        },
         SeededFault(.bindingMissing) { deployment in
             let queue = FleetBroker.jobsQueue(HealthyDeployment.unserved)
             try await deployment.ask(
@@ -182,7 +188,7 @@ struct SeededFault: Sendable, CustomTestStringConvertible {
     ]
 }
 
-@Suite("Faults in a real deployment", .timeLimit(.minutes(30)))
+@Suite("Faults in a real deployment", .wholeProduct, .timeLimit(.minutes(30)))
 struct SeededFaultTests {
     private func find(_ seeded: SeededFault) async throws {
         try await HealthyDeployment.use { deployment in

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetStack
 import FleetStatus
 import FleetTestKit
@@ -8,7 +9,7 @@ import Testing
 @testable import FleetDoctor
 
 /// Faults that affect a whole server. This suite starts its own servers, so that it does not disturb other tests.
-@Suite("Faults of real servers", .long, .serialized, .timeLimit(.minutes(30)))
+@Suite("Faults of real servers", .wholeProduct, .long, .serialized, .timeLimit(.minutes(30)))
 struct SeededServerTests {
     /// By default, RabbitMQ's consumer timeout is half an hour.
     private static let starting = Task {

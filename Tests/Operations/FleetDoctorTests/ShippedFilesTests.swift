@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetTestKit
 import Foundation
 import Glibc
@@ -8,7 +9,7 @@ import Testing
 @testable import FleetStack
 
 /// Tests the server configuration files in `configs/` with real servers.
-@Suite("Server configuration files", .long, .serialized, .timeLimit(.minutes(30)))
+@Suite("Server configuration files", .wholeProduct, .long, .serialized, .timeLimit(.minutes(30)))
 struct ShippedFilesTests {
     /// The `name = value` lines of a file, as settings for the private servers.
     private func settings(_ file: String) throws -> [String: String] {

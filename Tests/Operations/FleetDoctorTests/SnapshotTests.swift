@@ -1,14 +1,16 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStatus
+import FleetTestKit
 import Testing
 
 @testable import FleetDoctor
 @testable import FleetStore
 
 /// Tests the checks on snapshots: for problems that would disturb other tests on real servers, and for combinations of checks.
-@Suite("Checks on snapshots")
+@Suite("Checks on snapshots", .wholeProduct)
 struct SnapshotTests {
     /// A change to a healthy deployment.
     struct Change: Sendable, CustomTestStringConvertible {

@@ -1,6 +1,8 @@
 import CoreMetrics
+import FeatureTestKit
 import FleetModel
 import FleetObservability
+import FleetTestKit
 import GAIAFleetClient
 import GAIAFleetTesting
 import Testing
@@ -31,7 +33,7 @@ private func tracingClient(_ recorder: JobRecorder, middleware: [any JobMiddlewa
         traceparent: { FleetClient.currentTraceparent })
 }
 
-@Suite("The trace of a job that a client sends")
+@Suite("The trace of a job that a client sends", .wholeProduct)
 struct ClientTraceTests {
     @Test("Each job gets the current span, unless a middleware has set another")
     func current() async throws {

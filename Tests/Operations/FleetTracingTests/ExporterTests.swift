@@ -1,5 +1,6 @@
 import CoreMetrics
 import Credentials
+import FeatureTestKit
 import FleetObservability
 import FleetTestKit
 import Foundation
@@ -37,7 +38,7 @@ private func count(_ outcome: String, in metrics: MetricsRegistry) -> Int {
     return line.flatMap { Int($0.dropFirst(prefix.count)) } ?? -1
 }
 
-@Suite("Export of spans", .timeLimit(.minutes(30)))
+@Suite("Export of spans", .wholeProduct, .timeLimit(.minutes(30)))
 struct ExporterTests {
     @Test("OpenTelemetry's own protobuf definitions can decode every part of a span")
     func understood() async throws {

@@ -1,7 +1,9 @@
+import FeatureTestKit
 import FleetObservability
+import FleetTestKit
 import Testing
 
-@Suite("Trace contexts")
+@Suite("Trace contexts", .wholeProduct)
 struct TraceContextTests {
     @Test("A traceparent from another process is parsed and written unchanged")
     func roundTrip() throws {

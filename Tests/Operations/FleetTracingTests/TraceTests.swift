@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetTestKit
@@ -39,7 +40,7 @@ extension ReceivedMessage {
 private let id = "4bf92f3577b34da6a3ce929d0e0e4736"
 private let caller = "00-\(id)-00f067aa0ba902b7-01"
 
-@Suite("Traces", .timeLimit(.minutes(30)))
+@Suite("Traces", .wholeProduct, .timeLimit(.minutes(30)))
 struct TraceTests {
     @Test(
         "One trace covers enqueue, claim, run, the job's HTTP call, result and event, and the logs have its id"

@@ -1,5 +1,7 @@
 import CoreMetrics
+import FeatureTestKit
 import FleetObservability
+import FleetTestKit
 import Testing
 import Tracing
 
@@ -12,7 +14,7 @@ private func queue(limit: Int = 100, _ metrics: MetricsRegistry = MetricsRegistr
 
 private struct Broken: Error {}
 
-@Suite("Tracer")
+@Suite("Tracer", .wholeProduct)
 struct TracerTests {
     @Test("A child span has its parent's trace, and traceparent contains the child")
     func child() throws {

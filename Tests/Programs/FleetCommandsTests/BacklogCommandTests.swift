@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStatus
@@ -8,7 +9,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Operating a backlog", .timeLimit(.minutes(30)))
+@Suite("Operating a backlog", .wholeProduct, .timeLimit(.minutes(30)))
 struct BacklogCommandTests {
     private struct Shell {
         let environment: [String: String]

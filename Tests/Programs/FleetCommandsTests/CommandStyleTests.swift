@@ -1,9 +1,10 @@
+import FeatureTestKit
 import FleetTestKit
 import Foundation
 import Testing
 
 /// Walks all commands of a program, so that a new one cannot be forgotten.
-@Suite("All commands look alike", .timeLimit(.minutes(30)))
+@Suite("All commands look alike", .wholeProduct, .timeLimit(.minutes(30)))
 struct CommandStyleTests {
     private struct Command: Decodable {
         struct Argument: Decodable {

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Schedules in commands and over HTTP", .timeLimit(.minutes(30)))
+@Suite("Schedules in commands and over HTTP", .wholeProduct, .timeLimit(.minutes(30)))
 struct CronCommandTests {
     let recorder = Recorder()
 

@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStore
@@ -8,7 +9,7 @@ import TestSupport
 import Testing
 
 /// `gaia dead` with a fleet of real processes.
-@Suite("Dead letters", .timeLimit(.minutes(30)))
+@Suite("Dead letters", .wholeProduct, .timeLimit(.minutes(30)))
 struct DeadTests {
     private struct Group: Decodable {
         let group, type, cause, message: String

@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStore
@@ -11,7 +12,7 @@ import TestSupport
 import Testing
 
 /// Every answer of `gaia job explain`, each in a real situation.
-@Suite("Explaining a job", .timeLimit(.minutes(30)))
+@Suite("Explaining a job", .wholeProduct, .timeLimit(.minutes(30)))
 struct ExplainTests {
     @Test("All times of a job have one form, whatever time zone the session had that wrote them", .long)
     func times() async throws {

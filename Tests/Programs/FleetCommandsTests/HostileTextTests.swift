@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetTestKit
@@ -7,7 +8,7 @@ import TestSupport
 import Testing
 
 /// Text from jobs, workers and messages, printed on an operator's terminal.
-@Suite("Text that attacks a terminal", .timeLimit(.minutes(30)))
+@Suite("Text that attacks a terminal", .wholeProduct, .timeLimit(.minutes(30)))
 struct HostileTextTests {
     /// Sets the window title, hides the following text, changes the writing direction, and adds a line.
     private static let hostile =

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Priorities and groups in commands and over HTTP", .timeLimit(.minutes(30)))
+@Suite("Priorities and groups in commands and over HTTP", .wholeProduct, .timeLimit(.minutes(30)))
 struct OrderOptionCommandTests {
     let recorder = Recorder()
     private static let advice = "needs the mode fair; to switch: gaia subsystem set test --mode fair"

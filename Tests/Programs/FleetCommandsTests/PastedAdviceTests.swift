@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 
 /// An operator pastes a suggested command into a shell. It contains names that a user has chosen.
-@Suite("Pasting a suggested command", .timeLimit(.minutes(30)))
+@Suite("Pasting a suggested command", .wholeProduct, .timeLimit(.minutes(30)))
 struct PastedAdviceTests {
     /// A valid name for a key, a step and a signal. If a shell runs a part of it, the output changes.
     private static let hostile = "-7$(echo a)`echo b` '\u{301}$(echo c)'\"!! ~ * \\"

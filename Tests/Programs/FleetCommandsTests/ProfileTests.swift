@@ -1,4 +1,5 @@
 import CurlClient
+import FeatureTestKit
 import FleetModel
 import FleetStack
 import FleetTestKit
@@ -7,7 +8,7 @@ import Synchronization
 import TestSupport
 import Testing
 
-@Suite("Profiles of live processes", .timeLimit(.minutes(30)))
+@Suite("Profiles of live processes", .wholeProduct, .timeLimit(.minutes(30)))
 struct ProfileTests {
     /// An address where no server listens. The port was free a moment ago.
     private static let nobody = "127.0.0.1:9"

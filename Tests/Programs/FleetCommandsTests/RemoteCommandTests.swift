@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -5,7 +6,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Commands over HTTP", .timeLimit(.minutes(30)))
+@Suite("Commands over HTTP", .wholeProduct, .timeLimit(.minutes(30)))
 struct RemoteCommandTests {
     /// Runs `gaia` with these settings and no others.
     private struct Shell {

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Runs in commands, over HTTP and on pages", .timeLimit(.minutes(30)))
+@Suite("Runs in commands, over HTTP and on pages", .wholeProduct, .timeLimit(.minutes(30)))
 struct RunCommandTests {
     private let recorder = Recorder()
 

@@ -1,10 +1,11 @@
+import FeatureTestKit
 import FleetTestKit
 import Foundation
 import TestSupport
 import Testing
 
 /// The error messages and exit statuses of a process that cannot start.
-@Suite("Failed starts", .timeLimit(.minutes(30)))
+@Suite("Failed starts", .wholeProduct, .timeLimit(.minutes(30)))
 struct StartTests {
     /// The exit statuses that `gaia --help` lists.
     private static let (unavailable, configuration): (Int32, Int32) = (69, 78)

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetCommands
 import FleetModel
 import FleetStore
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Commands for jobs with steps", .timeLimit(.minutes(30)))
+@Suite("Commands for jobs with steps", .wholeProduct, .timeLimit(.minutes(30)))
 struct StepCommandTests {
     private struct Shell {
         let environment: [String: String]

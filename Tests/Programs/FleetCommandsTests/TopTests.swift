@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStack
@@ -7,7 +8,7 @@ import Foundation
 import TestSupport
 import Testing
 
-@Suite("gaia top on a terminal", .timeLimit(.minutes(30)))
+@Suite("gaia top on a terminal", .wholeProduct, .timeLimit(.minutes(30)))
 struct TopTests {
     /// Only one subsystem, so that the worker starts quickly.
     private static let settings = ["GAIA_WORKER_SUBSYSTEMS": "gaia"]
@@ -148,7 +149,7 @@ struct TopTests {
     }
 }
 
-@Suite("gaia status for scripts", .timeLimit(.minutes(30)))
+@Suite("gaia status for scripts", .wholeProduct, .timeLimit(.minutes(30)))
 struct StatusTests {
     private func status(_ place: Isolated, _ options: String...) async throws -> (
         code: ChildProcess.ExitStatus, document: JSONValue

@@ -1,4 +1,5 @@
 import AllFeatures
+import FeatureTestKit
 import FleetCommands
 import FleetModel
 import FleetTestKit
@@ -8,7 +9,7 @@ import Testing
 
 import struct FleetHost.Features
 
-@Suite("gaia types check", .timeLimit(.minutes(30)))
+@Suite("gaia types check", .wholeProduct, .timeLimit(.minutes(30)))
 struct TypesCheckTests {
     private typealias Verdict = TypeChange.Verdict
 

@@ -1,10 +1,11 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
 import TestSupport
 import Testing
 
-@Suite("Commands for undos and deploys", .timeLimit(.minutes(30)))
+@Suite("Commands for undos and deploys", .wholeProduct, .timeLimit(.minutes(30)))
 struct UndoCommandTests {
     /// A job that charges, and then waits for a signal. The test changes its code, and what the bank answers.
     private struct Shop: Sendable {

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetTestKit
 import Foundation
@@ -5,7 +6,7 @@ import TestSupport
 import Testing
 
 /// How each command reacts to invalid arguments and settings.
-@Suite("Invalid arguments and settings", .timeLimit(.minutes(30)))
+@Suite("Invalid arguments and settings", .wholeProduct, .timeLimit(.minutes(30)))
 struct WrongInputTests {
     /// The exit statuses that `gaia --help` lists.
     private static let (failed, usage, refused, absent, unavailable, setting):

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -5,7 +6,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
-@Suite("Autoscaling", .timeLimit(.minutes(30)))
+@Suite("Autoscaling", .wholeProduct, .timeLimit(.minutes(30)))
 struct AutoscalingTests {
     private static let slots = 4
 

@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStack
@@ -12,7 +13,7 @@ import Testing
 import WebTestKit
 
 /// In each test one member of the fleet misbehaves. Its neighbours must keep finishing jobs, and `gaia status` must name it.
-@Suite("One fault stays one fault", .timeLimit(.minutes(30)))
+@Suite("One fault stays one fault", .wholeProduct, .timeLimit(.minutes(30)))
 struct ContainmentTests {
     private func job(_ type: JobType, _ key: String, _ payload: String = "{}") -> Job {
         Job(type: type, key: key, payload: Array(payload.utf8))

@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStore
@@ -6,7 +7,7 @@ import FleetTestKit
 import TestSupport
 import Testing
 
-@Suite("Delays and expiries in headers", .timeLimit(.minutes(30)))
+@Suite("Delays and expiries in headers", .wholeProduct, .timeLimit(.minutes(30)))
 struct DelayHeaderTests {
     private let recorder = Recorder()
     private let gate = Gate()

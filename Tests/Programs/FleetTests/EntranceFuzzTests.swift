@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStore
@@ -13,7 +14,7 @@ import WebTestKit
 
 /// Sends generated messages, requests and SQL calls to a running fleet. After each case an ordinary job must succeed. At the end
 /// the queues must be empty, and every command that shows jobs must work.
-@Suite("Fuzz: input of the fleet", .long, .serialized)
+@Suite("Fuzz: input of the fleet", .wholeProduct, .long, .serialized)
 struct EntranceFuzzTests {
     // MARK: Generated values
 

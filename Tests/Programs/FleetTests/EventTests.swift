@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Ids of events, and damaged text", .timeLimit(.minutes(30)))
+@Suite("Ids of events, and damaged text", .wholeProduct, .timeLimit(.minutes(30)))
 struct EventTests {
     private func expectIDsAndTimes(_ events: [ReceivedMessage], sourceLocation: SourceLocation = #_sourceLocation) {
         #expect(Set(events.compactMap(\.id)).count == events.count, "\(events)", sourceLocation: sourceLocation)

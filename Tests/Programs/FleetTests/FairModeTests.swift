@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStore
@@ -34,7 +35,7 @@ extension TestFleet {
     }
 }
 
-@Suite("Swift workers in the mode fair", .timeLimit(.minutes(30)))
+@Suite("Swift workers in the mode fair", .wholeProduct, .timeLimit(.minutes(30)))
 struct FairModeTests {
     private let recorder = Recorder()
     private let gate = Gate()

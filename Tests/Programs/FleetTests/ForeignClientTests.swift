@@ -1,10 +1,11 @@
+import FeatureTestKit
 import FleetModel
 import FleetTestKit
 import Foundation
 import TestSupport
 import Testing
 
-@Suite("A client in another language", .timeLimit(.minutes(30)))
+@Suite("A client in another language", .wholeProduct, .timeLimit(.minutes(30)))
 struct ForeignClientTests {
     /// A Python interpreter with pika.
     private static func python() async throws -> String {

@@ -1,5 +1,6 @@
 import AMQPClient
 import AllFeatures
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStore
@@ -13,7 +14,7 @@ import WebTestKit
 import struct FleetHost.Features
 
 /// It imports no feature, and leaves out the data of one that was deleted.
-@Suite("Erasing a person", .timeLimit(.minutes(30)))
+@Suite("Erasing a person", .wholeProduct, .timeLimit(.minutes(30)))
 struct ForgetTests {
     /// The id, and the name that all her data has.
     private static let (person, name) = ("zoe-4711", "Zoltana")

@@ -1,5 +1,6 @@
 import AMQPClient
 import AllFeatures
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStack
@@ -15,7 +16,7 @@ import WebTestKit
 import struct FleetHost.Features
 
 /// A private broker and database that are stopped, killed and started again under a fleet of real processes.
-@Suite("Outages of broker and database", .serialized, .timeLimit(.minutes(30)))
+@Suite("Outages of broker and database", .wholeProduct, .serialized, .timeLimit(.minutes(30)))
 struct OutageTests {
     private static let starting = Task { try await TestStack.start("outage") }
 

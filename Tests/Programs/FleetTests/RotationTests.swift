@@ -1,6 +1,7 @@
 import AMQPClient
 import Credentials
 import CurlClient
+import FeatureTestKit
 import FleetModel
 import FleetStack
 import FleetStatus
@@ -50,7 +51,7 @@ private struct RotatedUser {
     }
 }
 
-@Suite("Passwords that change", .timeLimit(.minutes(30)))
+@Suite("Passwords that change", .wholeProduct, .timeLimit(.minutes(30)))
 struct RotationTests {
     private static let advisoryLocks = PostgresStatement(
         name: "test-advisory-locks",

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -6,7 +7,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
-@Suite("Cancelling and retrying a run in a fleet", .timeLimit(.minutes(30)))
+@Suite("Cancelling and retrying a run in a fleet", .wholeProduct, .timeLimit(.minutes(30)))
 struct RunCancelTests {
     private let recorder = Recorder()
     private let gate = Gate()

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStack
@@ -7,7 +8,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Secrets in a fleet", .timeLimit(.minutes(30)))
+@Suite("Secrets in a fleet", .wholeProduct, .timeLimit(.minutes(30)))
 struct SecretTests {
     @Test("A viewer sees no credential header, and cannot replace one with its mask")
     func viewers() async throws {

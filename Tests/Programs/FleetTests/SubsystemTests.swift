@@ -1,4 +1,5 @@
 import AllFeatures
+import FeatureTestKit
 import FleetModel
 import FleetStack
 import FleetTestKit
@@ -11,7 +12,7 @@ import Testing
 import struct FleetHost.Features
 
 /// Runs the subsystems' job types with the real programs: command line, broker, ledger and a worker process.
-@Suite("Subsystems in a fleet", .timeLimit(.minutes(30)))
+@Suite("Subsystems in a fleet", .wholeProduct, .timeLimit(.minutes(30)))
 struct SubsystemTests {
     private static func text(of page: String) throws -> String {
         try String(contentsOfFile: "\(Program.root)/docs/reference/jobs/\(page).md", encoding: .utf8)

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetTestKit
 import Foundation
@@ -6,7 +7,7 @@ import ProcessSubsystem
 import TestSupport
 import Testing
 
-@Suite("The files of programs", .timeLimit(.minutes(30)))
+@Suite("The files of programs", .wholeProduct, .timeLimit(.minutes(30)))
 struct ProgramConfinementTests {
     private static let users: [ProgramUser] = Account.canChange ? [.separate, .named("nobody"), .own] : [.own]
 

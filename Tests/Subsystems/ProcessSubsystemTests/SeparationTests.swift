@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetTestKit
 import Foundation
@@ -6,7 +7,7 @@ import TestSupport
 import Testing
 
 /// Programs of jobs must not see other programs on the same worker.
-@Suite("Isolation of process jobs", .timeLimit(.minutes(30)))
+@Suite("Isolation of process jobs", .wholeProduct, .timeLimit(.minutes(30)))
 struct SeparationTests {
     /// Only a worker that runs as root can run each program as a separate user. `ProcessRunnerTests` has the tests for other
     /// workers.

@@ -8,6 +8,7 @@
 ///    └─ Isolated  a virtual host and a migrated database, removed afterwards
 ///         └─ TestFleet   workers, a dispatcher, a producer, and a Mailbox that has what the fleet publishes
 ///
+///  Needs                  the trait with which a test asks for more than the engine
 ///  Work, Recorder, Gate   a job type whose handler is defined by the test, and the record of its runs
 ///  ObservedValue, eventually    wait for a condition, by notification or by polling, with a time limit
 ///  Program                runs the built executables

@@ -126,6 +126,11 @@ extension Ledger {
         }
     }
 
+    /// The first column of each row.
+    package func lines(_ sql: String) async throws -> [String] {
+        try await pool.execute(PostgresStatement(name: "test-\(sql.hashValue)", sql: sql)).map { try $0.get(0) }
+    }
+
     package func waiters(_ key: String) async throws -> [Waiter] { try await store.waiters(of: [Self.identity(key)]) }
 }
 

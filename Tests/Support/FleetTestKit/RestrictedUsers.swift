@@ -1,7 +1,5 @@
 import AMQPClient
-import AllFeatures
 import FleetBroker
-import FleetHost
 import FleetStack
 import Foundation
 import TestSupport
@@ -21,7 +19,7 @@ package struct RestrictedUsers: Sendable {
     ) async throws -> Value {
         let definitions = BrokerDefinitions(
             virtualHost: place.name, userPrefix: place.name, subsystems: subsystems,
-            additions: Features.standard.addedTopology)
+            additions: Needs.current.topology)
         var passwords: [Role: String] = [:]
         for role in Role.allCases { passwords[role] = UUID().uuidString }
         let guarded = RestrictedUsers(place: place, definitions: definitions, passwords: passwords)

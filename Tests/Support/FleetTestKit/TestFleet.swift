@@ -1,8 +1,6 @@
 import AMQPClient
-import AllFeatures
 import FleetBroker
 import FleetDispatcher
-import FleetHost
 import FleetModel
 import FleetStack
 import FleetStore
@@ -120,7 +118,7 @@ package final class TestFleet: Sendable {
         let number = members.withLock { $0.count + 1 }
         var configuration = DispatcherConfiguration(
             amqp: place.amqp, database: place.database, name: "dispatcher-\(number)", subsystems: subsystems)
-        configuration.duties = Features.standard.duties(try Features.standard.load([:]))
+        configuration.duties = Needs.current.duties
         // Five duties query the ledger at this interval. A shorter one would cost more processor time than most tests themselves.
         configuration.poll = .milliseconds(100)
         // A worker whose liveness connection breaks must take its lock again in this time.

@@ -1,7 +1,5 @@
 import AMQPClient
-import AllFeatures
 import Dispatch
-import FleetHost
 import FleetStore
 import Foundation
 import LabTestKit
@@ -23,8 +21,7 @@ package struct TestStack: Sendable {
     /// The broker's user.
     let user: String
     private let administration: PostgresPool
-    /// Creates a database with the ledger's schema and the fixtures. Returns its name, and the cheapest way to copy it.
-    private let template: Task<(name: String, strategy: String), any Error>
+    private let templates = Templates()
 
     /// The servers, if this process started them.
     package let own: Stack?
@@ -94,33 +91,37 @@ package struct TestStack: Sendable {
         administration = PostgresPool(configuration: configuration, logger: testLogger)
         // The pool runs until the process ends, because the stack is needed that long.
         Task { [administration] in try await administration.run() }
-        template = Task { [administration] in
-            let name = "test_\(getpid())_template"
-            try await administration.script("drop database if exists \(name)")
-            try await administration.script("create database \(name)")
-            try await withPool(try PostgresConfiguration(url: Self.url(databaseURL, path: name)).patient) {
-                _ = try await FleetStore(pool: $0).migrate(Features.standard.schemas)
-                try await $0.script(LedgerAssertions.sql)
-                try await $0.installFixtures()
-                // Tests/Model/plant.py replaces a function by one with a bug, to see whether a test notices that.
-                if let bug = ProcessInfo.processInfo.environment["GAIA_TEST_PLANTED_SQL"] { try await $0.script(bug) }
-            }
-            // A copy of the files costs half as much as a copy through the log. But on a disk it waits until each file is written.
-            let inMemory = PostgresStatement(
-                name: "test-in-memory",
-                sql: "select from pg_settings where name = 'data_directory' and setting like '/dev/shm/%'")
-            return (name, try await administration.execute(inMemory).isEmpty ? "wal_log" : "file_copy")
+    }
+
+    /// Creates a database with these schemas and the fixtures. Returns its name, and the cheapest way to copy it.
+    private func makeTemplate(named name: String, _ schemas: [Schema]) async throws -> Templates.Template {
+        try await administration.script("drop database if exists \(name)")
+        try await administration.script("create database \(name)")
+        try await withPool(try PostgresConfiguration(url: Self.url(databaseURL, path: name)).patient) {
+            _ = try await FleetStore(pool: $0).migrate(schemas)
+            try await $0.script(LedgerAssertions.sql)
+            try await $0.installFixtures()
+            // Tests/Model/plant.py replaces a function by one with a bug, to see whether a test notices that.
+            if let bug = ProcessInfo.processInfo.environment["GAIA_TEST_PLANTED_SQL"] { try await $0.script(bug) }
         }
+        // A copy of the files costs half as much as a copy through the log. But on a disk it waits until each file is written.
+        let inMemory = PostgresStatement(
+            name: "test-in-memory",
+            sql: "select from pg_settings where name = 'data_directory' and setting like '/dev/shm/%'")
+        return (name, try await administration.execute(inMemory).isEmpty ? "wal_log" : "file_copy")
     }
 
     /// Creates a database, runs `body` with its URL, and drops it.
     ///
-    /// - Parameter migrated: whether it has the ledger's schema. That is copied, which is much faster than the migrations.
+    /// - Parameter migrated: whether it has the schemas that the test ``Needs``. They are copied, which is much faster than migrating.
     package func withDatabase<Value>(
         named name: String = newName(), migrated: Bool = true, isolation: isolated (any Actor)? = #isolation,
         _ body: (String) async throws -> Value
     ) async throws -> Value {
-        let (ledger, strategy) = try await template.value
+        let needs = Needs.current
+        let (ledger, strategy) = try await templates.template(for: needs.name) {
+            try await makeTemplate(named: $0, needs.schemas)
+        }
         try await administer("create database \(name) template \(migrated ? ledger : "template0") strategy \(strategy)")
         let result: Result<Value, any Error>
         do { result = .success(try await body(Self.url(databaseURL, path: name))) } catch { result = .failure(error) }
@@ -142,6 +143,25 @@ package struct TestStack: Sendable {
     static func url(_ url: String, path: String) -> String {
         guard let slash = url.lastIndex(of: "/") else { return url }
         return url[...slash] + path
+    }
+}
+
+/// The databases that tests get copies of. Each is made when the first test needs it.
+private final class Templates: Sendable {
+    typealias Template = (name: String, strategy: String)
+
+    private let made = Mutex<[String: Task<Template, any Error>]>([:])
+
+    func template(
+        for needs: String, making make: @escaping @Sendable (String) async throws -> Template
+    ) async throws -> Template {
+        let task = made.withLock { made in
+            let name = "test_\(getpid())_template_\(made.count)"
+            let task = made[needs] ?? Task { try await make(name) }
+            made[needs] = task
+            return task
+        }
+        return try await task.value
     }
 }
 

@@ -15,7 +15,6 @@ from urllib.parse import urlsplit
 
 import psycopg
 import urllib3
-
 from gaia_fleet import Fleet, Handle
 
 T = TypeVar("T")

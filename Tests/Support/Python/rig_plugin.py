@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
 from rig import Rig, Servers, private_servers
 
 LIMIT_SECONDS = 600

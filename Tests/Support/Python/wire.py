@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 import urllib3
+
 from rig import PATIENCE, Rig, free_port
 
 JWT_SECRET = "a-secret-that-signs-the-tokens-of-tests"

@@ -1,4 +1,5 @@
 import CurlClient
+import FeatureTestKit
 import FleetModel
 import FleetStack
 import FleetTestKit
@@ -6,7 +7,7 @@ import Foundation
 import TestSupport
 import Testing
 
-@Suite("Health and metrics endpoints", .timeLimit(.minutes(30)))
+@Suite("Health and metrics endpoints", .wholeProduct, .timeLimit(.minutes(30)))
 struct AdminTests {
     @Test("A worker reports the health of each part, and valid Prometheus metrics")
     func worker() async throws {

@@ -1,4 +1,5 @@
 import AllFeatures
+import FeatureTestKit
 import FleetHost
 import FleetModel
 import FleetStore
@@ -10,7 +11,7 @@ import Testing
 import WebTestKit
 
 /// Generated from the routes of all features, so a new route is tested as soon as it exists.
-@Suite("Every grant against every route", .timeLimit(.minutes(30)))
+@Suite("Every grant against every route", .wholeProduct, .timeLimit(.minutes(30)))
 struct GrantTests {
     private static let kinds = Features.standard.grants
 

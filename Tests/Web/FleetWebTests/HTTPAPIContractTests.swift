@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStack
 import FleetTestKit
@@ -7,7 +8,7 @@ import Testing
 import WebTestKit
 
 /// The OpenAPI document against the service itself.
-@Suite("HTTP API: OpenAPI document", .timeLimit(.minutes(30)))
+@Suite("HTTP API: OpenAPI document", .wholeProduct, .timeLimit(.minutes(30)))
 struct HTTPAPIContractTests {
     @Test(
         "Requests generated from the document, valid and invalid, get the documented responses", .long,

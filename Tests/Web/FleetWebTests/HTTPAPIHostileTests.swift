@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetChaos
 import FleetModel
 import FleetTestKit
@@ -9,7 +10,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("HTTP API: invalid requests and slow clients", .timeLimit(.minutes(30)))
+@Suite("HTTP API: invalid requests and slow clients", .wholeProduct, .timeLimit(.minutes(30)))
 struct HTTPAPIHostileTests {
     /// A request and its correct status codes.
     struct Attack: Sendable {
@@ -174,7 +175,7 @@ struct HTTPAPIHostileTests {
     }
 }
 
-@Suite("HTTP API: broker or database unavailable", .timeLimit(.minutes(30)))
+@Suite("HTTP API: broker or database unavailable", .wholeProduct, .timeLimit(.minutes(30)))
 struct HTTPAPIOutageTests {
     /// An address where no server listens.
     private static let nowhere = "127.0.0.1:1"

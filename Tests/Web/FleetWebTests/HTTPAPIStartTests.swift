@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetStack
 import FleetTestKit
 import FleetWeb
@@ -7,7 +8,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("HTTP API: settings", .timeLimit(.minutes(30)))
+@Suite("HTTP API: settings", .wholeProduct, .timeLimit(.minutes(30)))
 struct HTTPAPIStartTests {
     /// The exit statuses that `gaia --help` lists.
     private static let (unavailable, configuration): (Int32, Int32) = (69, 78)

@@ -1,4 +1,5 @@
 import Digests
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -10,7 +11,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("JWTs", .timeLimit(.minutes(30)))
+@Suite("JWTs", .wholeProduct, .timeLimit(.minutes(30)))
 struct JWTTests {
     /// The code of the refusal; nil if the token is valid.
     private func refusal(_ token: String?, _ keys: JWTKeys) async -> String? {

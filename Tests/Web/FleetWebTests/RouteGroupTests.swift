@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetTestKit
 import FleetWeb
 import HTTPTypes
@@ -5,7 +6,7 @@ import Hummingbird
 import Testing
 import WebTestKit
 
-@Suite("Route groups", .timeLimit(.minutes(30)))
+@Suite("Route groups", .wholeProduct, .timeLimit(.minutes(30)))
 struct RouteGroupTests {
     private static func group(_ prefix: String, _ needs: Need) -> RouteGroup {
         RouteGroup(

@@ -1,5 +1,6 @@
 import AMQPClient
 import AllFeatures
+import FeatureTestKit
 import FleetHost
 import FleetOperations
 import FleetStatus
@@ -16,7 +17,7 @@ import Testing
 import WebTestKit
 
 /// Mallory or a stranger takes as much as they can, and Ada must not notice.
-@Suite("What clients share", .timeLimit(.minutes(30)))
+@Suite("What clients share", .wholeProduct, .timeLimit(.minutes(30)))
 struct SharedResourceTests {
     /// A server whose routes hold what they have until the test lets them go.
     private struct Server: Sendable {

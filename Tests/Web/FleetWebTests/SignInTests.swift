@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStack
 import FleetStore
@@ -8,7 +9,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Signing in with a code or an account", .serialized, .timeLimit(.minutes(30)))
+@Suite("Signing in with a code or an account", .wholeProduct, .serialized, .timeLimit(.minutes(30)))
 struct SignInTests {
     private static let kim = "kim.o'neil+7b@school.example"
     private static let site = "https://fleet.example"

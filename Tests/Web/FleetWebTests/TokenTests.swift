@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -89,7 +90,7 @@ private struct Server: Sendable {
     }
 }
 
-@Suite("Tokens", .timeLimit(.minutes(30)))
+@Suite("Tokens", .wholeProduct, .timeLimit(.minutes(30)))
 struct TokenTests {
     @Test("A token keeps its principal in a rotation. A new token with the name of a removed one has another")
     func commands() async throws {

@@ -1,10 +1,11 @@
+import FeatureTestKit
 import FleetTestKit
 import Foundation
 import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Metrics of gaia web", .timeLimit(.minutes(30)))
+@Suite("Metrics of gaia web", .wholeProduct, .timeLimit(.minutes(30)))
 struct WebMetricsTests {
     private func lines(_ web: HTTPFleet) async throws -> [String] {
         try await AdminClient(of: web.servers[0].process).get("/metrics").text.components(separatedBy: "\n")

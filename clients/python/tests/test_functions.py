@@ -11,7 +11,7 @@ from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
-from typing import Any, assert_type
+from typing import Any
 from unittest import mock
 
 import handlers
@@ -20,7 +20,7 @@ import sqlalchemy
 from handlers import Order
 from rig import PATIENCE, Rig, ended, until
 
-from gaia_fleet import Failure, Fleet, Job, PlainJob, Schedule, Undo, runner, testing
+from gaia_fleet import Failure, Fleet, Job, PlainJob, Schedule, runner, testing
 from gaia_fleet.attempt import Attempt, Outcome
 from gaia_fleet.runtimes import THREADS_PER_JOB
 
@@ -181,35 +181,6 @@ def test_a_step_needs_only_the_return_annotation_of_its_body() -> None:
 
     result = testing.run(Fleet().job("shop.test.v1")(handler).new())
     assert (result.output, result.progress) == (7, {"fraction": 0.5, "note": "half"})
-
-
-async def mistakes_that_mypy_must_find(job: Job, plain: PlainJob) -> None:
-    """This never runs. `mypy --strict` fails if a line that it is told to ignore has no such error."""
-
-    def charge(cents: int) -> int:
-        return cents
-
-    async def charge_async(cents: int) -> int:
-        return cents
-
-    def refund(payment: str) -> None: ...
-
-    plain.step("a", charge, "7")  # type: ignore[arg-type]
-    plain.step("a", charge, 7, repeatable=False)  # type: ignore[call-arg]
-    plain.step("a", charge, 7, attempts="5")  # type: ignore[arg-type]
-    plain.step("a", charge, 7, undo=refund)  # type: ignore[misc]
-    plain.step_at_most_once("a", charge)  # type: ignore[arg-type]
-    await job.step("a", charge_async, "7")  # type: ignore[arg-type]
-    await job.step("a", charge_async, 7, undo=Undo(refund))  # type: ignore[misc]
-    await job.step_at_most_once("a", charge, cents=7)  # type: ignore[call-overload]
-    assert_type(await job.step("a", charge_async, 7, undo=charge, attempts=5), int)
-    assert_type(await job.step("a", charge_async, 7, undo=Undo(charge_async, attempts=2)), int)
-    assert_type(await job.step("a", charge, 7, undo=Undo.call(lambda cents: handlers.order.new(cents))), int)
-    assert_type(await job.all("a", job.step("b", charge, 7), lambda: job.sleep("c", timedelta(1))), tuple[int, None])
-    assert_type(plain.first("a", lambda: plain.call("b", handlers.order.new(1)), lambda: 7), handlers.Receipt | int)
-    await handlers.order(job, "no order")  # type: ignore[arg-type]
-    await handlers.order(id=1, job=job)
-    await handlers.order(order=Order(1), job=job)  # type: ignore[call-arg]
 
 
 def test_a_job_is_still_a_function() -> None:

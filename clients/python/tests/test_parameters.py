@@ -8,13 +8,13 @@ import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Annotated, Any, Literal, NotRequired, TypedDict, Unpack, assert_type
+from typing import Annotated, Any, Literal, NotRequired, TypedDict, Unpack
 
 import pydantic
 import pytest
 from rig import PATIENCE, Rig, record, until
 
-from gaia_fleet import Fleet, Handle, Job, JobFacts, PlainJob, ReadPath, Schedule, testing
+from gaia_fleet import Fleet, Job, JobFacts, PlainJob, ReadPath, Schedule, testing
 
 fleet = Fleet(subsystem="shop")
 NOON = datetime(2030, 1, 1, 12, tzinfo=UTC)
@@ -120,31 +120,6 @@ def test_wrong_arguments_fail_before_anything_is_sent() -> None:
         with pytest.raises(TypeError, match="deadline_at"):
             testing.run(resize.using(deadline=timedelta(1)).new(7))
     assert sent == []
-
-
-async def what_mypy_must_know(own: Job) -> None:
-    """This never runs."""
-
-    @fleet.job(attempts=3)
-    def bound(job: PlainJob, data: dict[str, Any], **more: int) -> int:
-        return 1
-
-    @fleet.job
-    async def renamed(self: Job, number: int) -> str:
-        return ""
-
-    @fleet.job
-    async def alone(number: int) -> bytes:
-        return b""
-
-    assert_type(resize.using(key="k").send(7), Handle[str])
-    assert_type(bound.send({}, a=1).result(), int)
-    assert_type(await (await renamed.send_async(1)).result_async(), str)
-    assert_type(await own.call("a", alone.new(1)), bytes)
-    assert_type(await alone(1), bytes)
-    bound.send("x")  # type: ignore[arg-type]
-    renamed.using(priority=1).new("x")  # type: ignore[arg-type]
-    resize.using(delay=5)  # type: ignore[arg-type]
 
 
 def test_annotations_can_name_later_and_local_classes() -> None:

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStack
@@ -8,7 +9,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
-@Suite("A rolling deploy", .timeLimit(.minutes(30)))
+@Suite("A rolling deploy", .wholeProduct, .timeLimit(.minutes(30)))
 struct RollingDeployTests {
     /// Sends jobs in rounds, each when a job of the last round has succeeded.
     private final class Load: Sendable {

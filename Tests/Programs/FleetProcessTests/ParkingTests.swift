@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStore
@@ -35,7 +36,7 @@ private struct NarrowWork: JobParameters {
     var number: UInt
 }
 
-@Suite("Parking jobs for another release", .timeLimit(.minutes(30)))
+@Suite("Parking jobs for another release", .wholeProduct, .timeLimit(.minutes(30)))
 struct ParkingTests {
     private let old = [Work.definition(Recorder())]
 

@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStore
@@ -9,7 +10,7 @@ import TestSupport
 import Testing
 import WebTestKit
 
-@Suite("Jobs whose upstream job is refused in the same request", .timeLimit(.minutes(30)))
+@Suite("Jobs whose upstream job is refused in the same request", .wholeProduct, .timeLimit(.minutes(30)))
 struct RefusedUpstreamTests {
     enum Entrance: CaseIterable { case http, amqp, command, remoteCommand }
 

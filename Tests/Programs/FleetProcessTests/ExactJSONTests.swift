@@ -1,9 +1,10 @@
+import FeatureTestKit
 import FleetModel
 import FleetTestKit
 import Testing
 
 /// Handlers' results are shown and passed on exactly as written, without changes by Swift's JSON coders.
-@Suite("Exact JSON", .timeLimit(.minutes(30)))
+@Suite("Exact JSON", .wholeProduct, .timeLimit(.minutes(30)))
 struct ExactJSONTests {
     private struct Yield: JobParameters {
         typealias Output = RawJSON

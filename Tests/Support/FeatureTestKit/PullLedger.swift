@@ -1,5 +1,6 @@
 import FleetModel
 import FleetStore
+import FleetTestKit
 import PostgresClient
 import PullWorkersFeature
 import SessionsFeature

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -7,7 +8,7 @@ import Testing
 
 /// Each SQL function that applications can call, left uncommitted, against each duty of the engine. There are two jobs in each state
 /// that a duty works on. The application calls the function for the first, and the duty must go on with the second.
-@Suite("Open transactions of applications", .timeLimit(.minutes(30)))
+@Suite("Open transactions of applications", .features("pull-workers", "sessions"), .timeLimit(.minutes(30)))
 struct OpenTransactionTests {
     private static let states = ["due", "lost", "failed", "old", "free", "released", "orphaned", "unsafe"]
 

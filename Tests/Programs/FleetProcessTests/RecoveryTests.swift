@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetBroker
 import FleetChaos
 import FleetModel
@@ -34,7 +35,7 @@ extension TestFleet {
 }
 
 /// Messages that are lost, and messages that are only slow.
-@Suite("Comparing the ledger with the broker", .timeLimit(.minutes(30)))
+@Suite("Comparing the ledger with the broker", .wholeProduct, .timeLimit(.minutes(30)))
 struct ComparisonTests {
     @Test("Lost jobs are found in a queue that is never empty, and no other job is published again", .long)
     func busyQueue() async throws {
@@ -170,7 +171,7 @@ struct ComparisonTests {
 }
 
 /// A private broker and database that lose what they have confirmed.
-@Suite("Restores, failovers and lost disks", .serialized, .timeLimit(.minutes(30)))
+@Suite("Restores, failovers and lost disks", .wholeProduct, .serialized, .timeLimit(.minutes(30)))
 struct RecoveryTests {
     private static let starting = Task { try await TestStack.start("recovery") }
 

@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetChaos
 import FleetDispatcher
@@ -10,7 +11,7 @@ import PostgresClient
 import TestSupport
 import Testing
 
-@Suite("Jobs with a group, from gaia.ordered to the backlog", .timeLimit(.minutes(30)))
+@Suite("Jobs with a group, from gaia.ordered to the backlog", .wholeProduct, .timeLimit(.minutes(30)))
 struct OrderedQueueTests {
     /// Its key is GROUP-NUMBER.
     private static func job(_ group: String, _ number: Int, replyTo: String? = nil, id: String? = nil) throws -> Job {

@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStack
@@ -11,7 +12,7 @@ import Testing
 import WebTestKit
 
 /// Whole fleets. `DependencyTests` has the rules and the races.
-@Suite("Workflows", .timeLimit(.minutes(30)))
+@Suite("Workflows", .wholeProduct, .timeLimit(.minutes(30)))
 struct WorkflowTests {
     private func request(_ jobs: [String], _ fleet: TestFleet) async throws {
         let body = Array(#"{"jobs": [\#(jobs.joined(separator: ","))]}"#.utf8)

@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStack
 import FleetTestKit
@@ -6,7 +7,7 @@ import GatewayFeature
 import TestSupport
 import Testing
 
-@Suite("Prometheus", .timeLimit(.minutes(30)))
+@Suite("Prometheus", .wholeProduct, .timeLimit(.minutes(30)))
 struct PrometheusTests {
     private static let root = URL(filePath: packageRoot)
     private static let rules = root.appendingPathComponent("configs/prometheus/alerts.yml")

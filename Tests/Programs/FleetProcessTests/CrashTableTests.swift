@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetStack
@@ -9,7 +10,7 @@ import Testing
 
 /// The rows of the crash table in docs/guarantees.md. A real worker process is killed at exactly that step, another one takes
 /// over, and the HTTP server counts the effects.
-@Suite("The crash table", .serialized, .timeLimit(.minutes(30)))
+@Suite("The crash table", .wholeProduct, .serialized, .timeLimit(.minutes(30)))
 struct CrashTableTests {
     /// A step and the expected result: how often the HTTP server was called, and the token of the last claim.
     struct Row: Sendable, CustomTestStringConvertible {

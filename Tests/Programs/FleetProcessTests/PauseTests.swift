@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetTestKit
@@ -5,7 +6,7 @@ import FleetWorker
 import TestSupport
 import Testing
 
-@Suite("Pausing", .timeLimit(.minutes(30)))
+@Suite("Pausing", .wholeProduct, .timeLimit(.minutes(30)))
 struct PauseTests {
     /// A second type of the same subsystem.
     private struct Other: JobParameters {

@@ -1,5 +1,6 @@
 import AMQPClient
 import AllFeatures
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetTestKit
@@ -15,7 +16,7 @@ import struct FleetHost.Features
 @testable import FleetStack
 
 /// The users of `configs/rabbitmq`, with other names and in a separate virtual host.
-@Suite("RabbitMQ users with least privilege", .timeLimit(.minutes(30)))
+@Suite("RabbitMQ users with least privilege", .wholeProduct, .timeLimit(.minutes(30)))
 struct RightsTests {
     private typealias Role = BrokerDefinitions.Role
 
@@ -325,7 +326,7 @@ struct RightsTests {
 }
 
 /// The unchanged files of `configs/rabbitmq`.
-@Suite("Definitions shipped as files", .timeLimit(.minutes(30)))
+@Suite("Definitions shipped as files", .wholeProduct, .timeLimit(.minutes(30)))
 struct DefinitionsTests {
     private static let files = ["definitions", "users"]
 

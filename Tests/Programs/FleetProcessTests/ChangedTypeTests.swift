@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
@@ -48,7 +49,7 @@ private struct Hidden: JobParameters {
     var count: Int8
 }
 
-@Suite("A deploy that changes a type", .timeLimit(.minutes(30)))
+@Suite("A deploy that changes a type", .wholeProduct, .timeLimit(.minutes(30)))
 struct ChangedTypeTests {
     private func send(count: Int, key: String, to fleet: TestFleet) async throws {
         try await fleet.enqueue([Job(type: First.type, key: key, payload: Array(#"{"count": \#(count)}"#.utf8))])

@@ -1,4 +1,5 @@
 import AMQPClient
+import FeatureTestKit
 import FleetBroker
 import FleetModel
 import FleetTestKit
@@ -10,7 +11,7 @@ import Testing
 @testable import FleetStack
 
 /// A real cluster of three nodes with a fleet of real processes.
-@Suite("A RabbitMQ cluster", .serialized, .timeLimit(.minutes(30)))
+@Suite("A RabbitMQ cluster", .wholeProduct, .serialized, .timeLimit(.minutes(30)))
 struct ClusterTests {
     /// The number of jobs before the node is killed, and after it.
     private static let half = 300

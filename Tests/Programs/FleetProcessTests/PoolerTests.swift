@@ -1,3 +1,4 @@
+import FeatureTestKit
 import FleetChaos
 import FleetModel
 import FleetStack
@@ -39,7 +40,7 @@ extension TestFleet {
     }
 }
 
-@Suite("A fleet behind PgBouncer", .timeLimit(.minutes(30)))
+@Suite("A fleet behind PgBouncer", .wholeProduct, .timeLimit(.minutes(30)))
 struct PoolerTests {
     private static let direct = "GAIA_DATABASE_DIRECT_URL"
     private static let locks =
