@@ -312,6 +312,9 @@ components:
     TraceHeaders:
       type: object
       properties: &trace
+        x-gaia-format:
+          type: [integer, string]
+          description: The version of the message's format. The default is 1. A message with another is dead-lettered as `unknown-format`.
         traceparent: {type: string, description: "W3C trace context. It is passed on to spans, results and events."}
         timestamp_in_ms: {type: integer, description: "When the message was published, in milliseconds since 1970."}
     RequestHeaders:
@@ -351,6 +354,7 @@ components:
       type: object
       additionalProperties: true
       properties:
+        x-gaia-format: {description: "The version of the format, if it is not 1. Such a dead letter is shown, and not retried."}
         x-gaia-reason: {$ref: "#/components/schemas/RejectionReason"}
         x-gaia-error: {type: string, description: What is wrong and what to do.}
         x-gaia-queue: {type: string, description: The queue that it came from.}

@@ -63,6 +63,7 @@ rejections:
   rejected: The message is too large for a worker, or it was refused while `gaia.dead` was full.
   too-large: The body is larger than `limits.payload_bytes`. Store the data elsewhere and let the job fetch it.
   unknown: The message has no header with a reason.
+  unknown-format: The header `x-gaia-format` names a [format](amqp.md#formats) that this release does not know. Upgrade, and retry the message.
   unknown-type: The type is misspelt, or no worker with its handler started in time.
   unroutable: No queue fits the job. Its type is misspelt, or no worker has ever served its subsystem.
 

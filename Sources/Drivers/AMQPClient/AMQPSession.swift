@@ -8,7 +8,8 @@ package final class AMQPSession: Sendable {
     private static let channel: UInt16 = 1
     /// For calls that the broker may refuse. A refusal closes only this channel.
     private static let probeChannel: UInt16 = 2
-    private static let channels = 2
+    private static let relayChannel: UInt16 = 3
+    private static let channels = 3
     private static let closeLimit: Duration = .seconds(5)
 
     private enum Command: Sendable {
@@ -39,7 +40,9 @@ package final class AMQPSession: Sendable {
     private let inbox = Inbox<Command>()
     private let ended = OneShot<Void>()
 
-    private init() {}
+    private let configuration: AMQPConfiguration
+
+    private init(_ configuration: AMQPConfiguration) { self.configuration = configuration }
 
     /// Connects to the first endpoint that answers, runs `body`, and closes the connection. It does not reconnect.
     ///
@@ -47,7 +50,7 @@ package final class AMQPSession: Sendable {
     package static func withConnection<Result>(
         _ configuration: AMQPConfiguration, _ body: (AMQPSession) async throws -> Result
     ) async throws -> Result {
-        let session = AMQPSession()
+        let session = AMQPSession(configuration)
         try await session.start(configuration)
         do {
             let result = try await body(session)
@@ -203,6 +206,46 @@ package final class AMQPSession: Sendable {
     /// Deletes an exchange and its bindings. Does nothing if it does not exist.
     package func deleteExchange(_ name: String) async throws(AMQPError) {
         try await perform { (channel) throws(AMQPError) in try channel.call(.delete(exchange: name)) }
+    }
+
+    /// - Returns: false if the exchange stays, because something is bound to it.
+    package func deleteExchangeIfUnused(_ name: String) async throws(AMQPError) -> Bool {
+        try await perform { (channel) throws(AMQPError) in
+            do throws(AMQPError) { try channel.call(.delete(exchange: name, ifUnused: true)) } catch {
+                if case .channelClosed(code: ReplyCode.preconditionFailed, _) = error.kind { return false }
+                throw error
+            }
+            return true
+        }
+    }
+
+    package func relay(_ relay: AMQPRelay) async throws(AMQPError) -> AMQPRelay.Outcome {
+        try await perform { [configuration] (channel) throws(AMQPError) in
+            var run = RelayRun(relay, channel.link, configuration, source: Self.probeChannel, target: Self.relayChannel)
+            return try run.run()
+        }
+    }
+
+    /// Whether this user can publish messages with the `user_id` of others. RabbitMQ wants the tag `impersonator` for that.
+    ///
+    /// - Parameter exchange: one that routes an empty routing key to no queue.
+    package func mayImpersonate(at exchange: String) async throws(AMQPError) -> Bool {
+        let properties = AMQPProperties(userID: "not \(configuration.user.prefix(50))")
+        let probe = AMQPMessage(exchange: exchange, routingKey: "", properties: properties, body: [])
+        return try await perform { (channel) throws(AMQPError) in
+            try channel.open()
+            let link = channel.link
+            do throws(EncodingFailure) {
+                try MethodEncoder.publish(
+                    probe, channel: Self.channel, frameMax: link.connection.frameMax, into: link.outbound)
+            } catch { throw AMQPError(.protocolViolation, "A message cannot be sent: \(error.reason).") }
+            // The broker handles the requests of a channel in order, so it has accepted the message if it answers this one.
+            do throws(AMQPError) { try link.call(.limitPrefetch(0), channel: Self.channel) } catch {
+                if case .channelClosed(code: ReplyCode.preconditionFailed, _) = error.kind { return false }
+                throw error
+            }
+            return true
+        }
     }
 
     // MARK: The thread

@@ -3,8 +3,16 @@ package struct AMQPTopology: Sendable, Hashable {
     package var exchanges: [AMQPExchange]
     package var queues: [AMQPQueue]
     package var bindings: [AMQPBinding]
+    /// While the exchanges MARK and MARK.QUEUE exist, somebody replaces that queue. Those who only need the topology do not bind
+    /// the queue then, or it would get messages twice and too early.
+    package var moveMark: String?
+    /// Whether an earlier connection has just made the bindings. They are made again only after a loss.
+    package var isBound = false
 
-    package init(exchanges: [AMQPExchange] = [], queues: [AMQPQueue] = [], bindings: [AMQPBinding] = []) {
+    package init(
+        exchanges: [AMQPExchange] = [], queues: [AMQPQueue] = [], bindings: [AMQPBinding] = [], moveMark: String? = nil
+    ) {
+        self.moveMark = moveMark
         self.exchanges = exchanges
         self.queues = queues
         self.bindings = bindings
@@ -50,6 +58,16 @@ package struct AMQPBinding: Sendable, Hashable {
     /// The exchange that messages come from.
     package var exchange: String
     package var routingKey: String
+    package var arguments: [String: AMQPValue] = [:]
+    /// Whether ``queue`` names an exchange.
+    package var leadsToExchange = false
+
+    /// The same binding with an exchange as its destination.
+    package func leading(toExchange name: String) -> AMQPBinding {
+        var binding = self
+        (binding.queue, binding.leadsToExchange) = (name, true)
+        return binding
+    }
 
     package init(queue: String, exchange: String, routingKey: String) {
         self.queue = queue

@@ -93,21 +93,40 @@ final class Call {
     }
 
     static func bind(_ binding: AMQPBinding) throws(AMQPError) -> Call {
-        try Call(AMQP_QUEUE_BIND_METHOD, AMQP_QUEUE_BIND_OK_METHOD) {
+        if binding.leadsToExchange {
+            return try Call(AMQP_EXCHANGE_BIND_METHOD, AMQP_EXCHANGE_BIND_OK_METHOD) {
+                amqp_exchange_bind_t(
+                    ticket: 0, destination: $0.shortString(binding.queue, "the binding's destination"),
+                    source: $0.shortString(binding.exchange, "the exchange's name"),
+                    routing_key: $0.shortString(binding.routingKey, "the binding's routing key"), nowait: 0,
+                    arguments: $0.table(binding.arguments))
+            }
+        }
+        return try Call(AMQP_QUEUE_BIND_METHOD, AMQP_QUEUE_BIND_OK_METHOD) {
             amqp_queue_bind_t(
                 ticket: 0, queue: $0.shortString(binding.queue, "the binding's destination"),
                 exchange: $0.shortString(binding.exchange, "the exchange's name"),
                 routing_key: $0.shortString(binding.routingKey, "the binding's routing key"), nowait: 0,
-                arguments: $0.table([:]))
+                arguments: $0.table(binding.arguments))
         }
     }
 
     static func unbind(_ binding: AMQPBinding) throws(AMQPError) -> Call {
-        try Call(AMQP_QUEUE_UNBIND_METHOD, AMQP_QUEUE_UNBIND_OK_METHOD) {
+        if binding.leadsToExchange {
+            return try Call(AMQP_EXCHANGE_UNBIND_METHOD, AMQP_EXCHANGE_UNBIND_OK_METHOD) {
+                amqp_exchange_unbind_t(
+                    ticket: 0, destination: $0.shortString(binding.queue, "the binding's destination"),
+                    source: $0.shortString(binding.exchange, "the exchange's name"),
+                    routing_key: $0.shortString(binding.routingKey, "the binding's routing key"), nowait: 0,
+                    arguments: $0.table(binding.arguments))
+            }
+        }
+        return try Call(AMQP_QUEUE_UNBIND_METHOD, AMQP_QUEUE_UNBIND_OK_METHOD) {
             amqp_queue_unbind_t(
                 ticket: 0, queue: $0.shortString(binding.queue, "the binding's destination"),
                 exchange: $0.shortString(binding.exchange, "the exchange's name"),
-                routing_key: $0.shortString(binding.routingKey, "the binding's routing key"), arguments: $0.table([:]))
+                routing_key: $0.shortString(binding.routingKey, "the binding's routing key"),
+                arguments: $0.table(binding.arguments))
         }
     }
 
@@ -124,10 +143,11 @@ final class Call {
         }
     }
 
-    static func delete(exchange: String) throws(AMQPError) -> Call {
+    static func delete(exchange: String, ifUnused: Bool = false) throws(AMQPError) -> Call {
         try Call(AMQP_EXCHANGE_DELETE_METHOD, AMQP_EXCHANGE_DELETE_OK_METHOD) {
             amqp_exchange_delete_t(
-                ticket: 0, exchange: $0.shortString(exchange, "the exchange's name"), if_unused: 0, nowait: 0)
+                ticket: 0, exchange: $0.shortString(exchange, "the exchange's name"), if_unused: ifUnused.amqp,
+                nowait: 0)
         }
     }
 }

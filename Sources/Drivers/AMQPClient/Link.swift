@@ -56,6 +56,12 @@ final class Link {
 
     func isOpen(_ channel: UInt16) -> Bool { openChannels.contains(channel) }
 
+    /// Answers the broker, which has closed a channel.
+    func acceptClosing(of channel: UInt16) {
+        openChannels.remove(channel)
+        MethodEncoder.channelCloseOk(channel: channel, into: outbound)
+    }
+
     // MARK: Input
 
     func noteReadable() {
@@ -88,6 +94,19 @@ final class Link {
             try handle(action, channel)
         }
         hasMoreInput = true
+    }
+
+    /// Passes the next frame to `body`, as librabbitmq has decoded it. Its memory is freed afterwards.
+    ///
+    /// - Returns: false if none has arrived within `limit`.
+    func withNextFrame(
+        within limit: Duration?, _ body: (amqp_frame_t) throws(AMQPError) -> Void
+    ) throws(AMQPError) -> Bool {
+        guard try nextFrame(within: limit) else { return false }
+        let current = frame
+        defer { connection.releaseBuffers(channel: current.channel) }
+        try body(current)
+        return true
     }
 
     /// Reads the next frame. Waits at most `limit`; without a limit it does not wait.

@@ -44,7 +44,34 @@ package enum MethodEncoder {
     /// The start of a message: its method and its header, but not its body of one byte.
     static func beginMessage(channel: UInt16, into buffer: WireBuffer) {
         method(AMQP_BASIC_PUBLISH_METHOD, amqp_basic_publish_t(), channel, buffer)
-        header(amqp_basic_properties_t(), bodyBytes: 1, channel, buffer)
+        header(amqp_basic_properties_t(), bodyBytes: 1, buffer.pool.bytes, channel, buffer)
+    }
+
+    /// Encodes the method and the header of a message from librabbitmq's structures. Its body must follow.
+    ///
+    /// - Parameter fieldBytesMax: at least the size of the names and tables that the fields point to.
+    /// - Returns: false if the header does not fit into a frame. Nothing is encoded then.
+    static func begin(
+        _ publish: amqp_basic_publish_t, _ properties: amqp_basic_properties_t, bodyBytes: UInt64, fieldBytesMax: Int,
+        channel: UInt16, frameMax: Int, into buffer: WireBuffer
+    ) -> Bool {
+        let start = buffer.count
+        var publish = publish
+        withUnsafeMutableBytes(of: &publish) {
+            method(AMQP_BASIC_PUBLISH_METHOD, at: $0.baseAddress, fieldBytesMax, channel, buffer)
+        }
+        let mark = buffer.count
+        header(properties, bodyBytes: Int(bodyBytes), fieldBytesMax, channel, buffer)
+        if buffer.count - mark <= frameMax { return true }
+        buffer.truncate(toCount: start)
+        return false
+    }
+
+    static func body(_ part: UnsafeRawBufferPointer, channel: UInt16, into buffer: WireBuffer) {
+        frame(AMQP_FRAME_BODY, channel: channel, bytesMax: part.count, into: buffer) { payload in
+            payload.copyMemory(from: part)
+            return part.count
+        }
     }
 
     /// The encoded size of each header; nil if it cannot be sent.
@@ -72,7 +99,7 @@ package enum MethodEncoder {
         try convert(message, &publish, &properties, &buffer.pool)
         method(AMQP_BASIC_PUBLISH_METHOD, publish, channel, buffer)
         let mark = buffer.count
-        header(properties, bodyBytes: message.body.count, channel, buffer)
+        header(properties, bodyBytes: message.body.count, buffer.pool.bytes, channel, buffer)
         if buffer.count - mark > frameMax {
             throw EncodingFailure("its headers do not fit into one frame of \(frameMax) bytes")
         }
@@ -80,10 +107,7 @@ package enum MethodEncoder {
         message.body.withUnsafeBytes { body in
             for offset in stride(from: 0, to: body.count, by: partBytesMax) {
                 let part = UnsafeRawBufferPointer(rebasing: body[offset..<min(body.count, offset + partBytesMax)])
-                frame(AMQP_FRAME_BODY, channel: channel, bytesMax: part.count, into: buffer) { payload in
-                    payload.copyMemory(from: part)
-                    return part.count
-                }
+                Self.body(part, channel: channel, into: buffer)
             }
         }
     }
@@ -146,10 +170,11 @@ package enum MethodEncoder {
     }
 
     private static func header(
-        _ properties: amqp_basic_properties_t, bodyBytes: Int, _ channel: UInt16, _ buffer: WireBuffer
+        _ properties: amqp_basic_properties_t, bodyBytes: Int, _ pooledBytes: Int, _ channel: UInt16,
+        _ buffer: WireBuffer
     ) {
         var properties = properties
-        frame(AMQP_FRAME_HEADER, channel: channel, bytesMax: fixedBytesMax + buffer.pool.bytes, into: buffer) {
+        frame(AMQP_FRAME_HEADER, channel: channel, bytesMax: fixedBytesMax + pooledBytes, into: buffer) {
             // The class, two unused bytes, and the size of the body.
             $0.storeBytes(of: (UInt32(contentClass) << 16).bigEndian, as: UInt32.self)
             $0.storeBytes(of: UInt64(bodyBytes).bigEndian, toByteOffset: 4, as: UInt64.self)

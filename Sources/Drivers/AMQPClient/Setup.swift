@@ -20,6 +20,15 @@ extension Link {
         return false
     }
 
+    fileprivate func has(exchange name: String, channel: UInt16) throws(AMQPError) -> Bool {
+        let check = try Call.declare(AMQPExchange(name: name, kind: "fanout"), passive: true)
+        do throws(AMQPError) { try call(check, onOpen: channel) } catch {
+            guard case .channelClosed = error.kind else { throw error }
+            return false
+        }
+        return true
+    }
+
     /// Opens the channel if necessary.
     func call(_ call: Call, onOpen channel: UInt16) throws(AMQPError) {
         if !isOpen(channel) { try openChannel(channel) }
@@ -53,7 +62,13 @@ struct RequiredTopology {
     {
         var (flaws, missing): ([AMQPError], Int) = ([], 0)
         let parts = try topology.parts()
+        var moving: Set<String>?
         for part in parts {
+            if mayDeclare, let queue = part.boundQueue {
+                if topology.isBound, !existed { continue }
+                if moving == nil { moving = try movingQueues(link, channel: channel) }
+                if moving?.contains(queue) == true { continue }
+            }
             do throws(AMQPError) {
                 let hasVanished = mayDeclare && existed ? try link.lacks(part, channel: channel) : false
                 if mayDeclare { try link.call(part.declaration, onOpen: channel) }
@@ -87,6 +102,15 @@ struct RequiredTopology {
         return flaws.filter { !reported.contains($0.message) }
     }
 
+    private func movingQueues(_ link: Link, channel: UInt16) throws(AMQPError) -> Set<String> {
+        guard let mark = topology.moveMark, try link.has(exchange: mark, channel: channel) else { return [] }
+        var moving: Set<String> = []
+        for queue in queues where try link.has(exchange: "\(mark).\(queue.name)", channel: channel) {
+            moving.insert(queue.name)
+        }
+        return moving
+    }
+
     /// The same for a consumer or a publisher, which logs what it finds.
     mutating func provide(_ link: Link, channel: UInt16, _ context: LinkContext) throws(AMQPError) {
         var vanished: [AMQPResource] = []
@@ -111,6 +135,8 @@ extension AMQPTopology {
         var isDurable = false
         /// Nil for a binding.
         var resource: AMQPResource?
+        /// Only for a binding.
+        var boundQueue: String?
     }
 
     /// In dependency order.
@@ -131,7 +157,10 @@ extension AMQPTopology {
                     isDurable: queue.durable && !queue.exclusive && !queue.autoDelete, resource: .queue(queue.name)))
         }
         for binding in bindings {
-            parts.append(Part(name: "the binding of \(binding.exchange)", declaration: try .bind(binding)))
+            parts.append(
+                Part(
+                    name: "the binding of \(binding.exchange)", declaration: try .bind(binding),
+                    boundQueue: binding.queue))
         }
         return parts
     }
@@ -146,6 +175,11 @@ extension AMQPError {
             AMQPError(.accessRefused, message + " Stop the other consumer, which uses the queue exclusively.")
         case .channelClosed(code: ReplyCode.accessRefused, _):
             AMQPError(.accessRefused, message + " Grant the user configure, write and read permissions.")
+        case .channelClosed(code: ReplyCode.preconditionFailed, let reason) where reason.contains("for queue '"):
+            AMQPError(
+                kind,
+                message + " It exists with other properties. Run gaia topology apply, which moves its messages.",
+                isPermanent: true)
         case .channelClosed(code: ReplyCode.preconditionFailed, _):
             AMQPError(
                 kind, message + " It exists with other properties. Delete it, or declare it with the same properties.",
@@ -153,6 +187,14 @@ extension AMQPError {
         case .closedByBroker(code: ReplyCode.commandInvalid): AMQPError(kind, message, isPermanent: true)
         default: self
         }
+    }
+
+    /// For the error of a declaration: the first property in which the existing part differs, such as `x-delivery-limit`.
+    package var differingProperty: String? {
+        guard case .channelClosed(code: ReplyCode.preconditionFailed, let reason) = kind,
+            reason.contains("inequivalent arg")
+        else { return nil }
+        return reason.split(separator: "'").dropFirst().first.map(String.init)
     }
 
     /// For the error of a declaration: whether the broker cannot create such a queue. Brokers use several reply codes for that.

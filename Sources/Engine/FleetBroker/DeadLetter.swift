@@ -23,7 +23,10 @@ package struct DeadLetter: Sendable {
         key = delivery.properties.messageID
         type = delivery.properties.type ?? delivery.routedType
         worker = delivery.text(ofHeader: JobHeader.worker)
-        if let reason = delivery.text(ofHeader: JobHeader.reason) {
+        if let rejection = delivery.formatRejection {
+            (reason, explanation) = (rejection.reason.rawValue, rejection.description)
+            queue = delivery.text(ofHeader: JobHeader.queue)
+        } else if let reason = delivery.text(ofHeader: JobHeader.reason) {
             self.reason = reason
             explanation = delivery.text(ofHeader: JobHeader.error) ?? ""
             queue = delivery.text(ofHeader: JobHeader.queue)
@@ -43,7 +46,7 @@ package struct DeadLetter: Sendable {
             case .string(let word)? = last["reason"]
         else { return ("unknown", "it has no header with a reason", nil) }
         var queue: String?
-        if case .string(let name)? = last["queue"] { queue = name }
+        if case .string(let name)? = last["queue"] { queue = QueueMove.owner(of: name) }
         return switch word {
         case "delivery_limit":
             ("poison", "it was delivered \(FleetBroker.deliveryLimit) times but never acknowledged", queue)
@@ -58,9 +61,9 @@ package struct DeadLetter: Sendable {
         }
     }
 
-    /// The original message, to publish it again. Nil if the body was too large to read.
+    /// The original message, to publish it again. Nil if the body was too large to read, or if its format is unknown.
     package var original: AMQPMessage? {
-        if delivery.flaws.contains(.oversize) { return nil }
+        if delivery.flaws.contains(.oversize) || delivery.formatRejection != nil { return nil }
         var properties = delivery.properties
         // The job keeps its expiry. An invalid header stays as it is, and whoever gets the message refuses it.
         if properties.expiration != nil, let expiry = try? delivery.jobExpiry() {
@@ -83,9 +86,9 @@ package struct DeadLetter: Sendable {
             routingKey: delivery.routingKey, mandatory: true, properties: properties, body: delivery.body)
     }
 
-    /// The job that the message describes. Nil if type or key are missing or invalid.
+    /// The job that the message describes. Nil if type or key are missing or invalid, or if its format is unknown.
     package var identity: JobIdentity? {
-        guard let key, Job.flaw(inKey: key) == nil else { return nil }
+        guard let key, Job.flaw(inKey: key) == nil, delivery.formatRejection == nil else { return nil }
         do {
             return JobIdentity(subsystem: try JobType(validating: type).subsystem, key: key)
         } catch {

@@ -9,6 +9,8 @@ import Foundation
 
 /// The headers that the fleet reads and writes.
 package enum JobHeader {
+    /// See ``BrokerFormat``. A message without it has format 1.
+    package static let format = "x-gaia-format"
     package static let delay = "x-gaia-delay-ms"
     /// The name that RabbitMQ's plugin for delayed messages uses.
     package static let pluginDelay = "x-delay"
@@ -96,7 +98,7 @@ extension AMQPDelivery {
     /// Whether the fleet has added this header. An operator can move a dead letter back with all its headers.
     private func isNoteOfFleet(_ name: String) -> Bool {
         switch name {
-        case JobHeader.rerouted, JobHeader.stored, JobHeader.shortened, JobHeader.reason: true
+        case JobHeader.rerouted, JobHeader.stored, JobHeader.shortened, JobHeader.reason, JobHeader.format: true
         case JobHeader.error, JobHeader.queue, JobHeader.worker: properties.headers[JobHeader.reason] != nil
         default: false
         }
@@ -164,7 +166,7 @@ extension AMQPDelivery {
 
 extension AMQPValue {
     /// Many clients send only text, and some know only floating-point numbers.
-    fileprivate var wholeNumber: Int64? {
+    var wholeNumber: Int64? {
         switch self {
         case .int(let number): number
         case .double(let number): Int64(exactly: number)
@@ -236,6 +238,7 @@ extension Job {
     package init(
         _ delivery: AMQPDelivery, payloadBytesMax: Int, known: (String) -> JobType? = { _ in nil }
     ) throws(Rejection) {
+        if let rejection = delivery.formatRejection { throw rejection }
         let properties = delivery.properties
         if delivery.flaws.contains(.oversize) || delivery.bodyBytes > UInt64(payloadBytesMax) {
             throw Rejection(
@@ -369,6 +372,7 @@ package struct Rejection: Error, Sendable, Equatable, CustomStringConvertible {
         case crashesWorkers = "crashes-workers"
         case conflict = "conflict"
         case unroutable = "unroutable"
+        case unknownFormat = "unknown-format"
     }
 
     package let reason: Reason

@@ -17,7 +17,7 @@ extension QueueMarker {
     package init?(_ delivery: AMQPDelivery) {
         let properties = delivery.properties
         guard properties.type == Self.type, case .int(let time)? = properties.headers[Self.timeHeader],
-            0..<1 << 56 ~= time,
+            0..<1 << 56 ~= time, delivery.formatRejection == nil,
             let secret = properties.messageID, Job.flaw(inKey: secret) == nil
         else { return nil }
         let isOrdered = delivery.queue == FleetBroker.orderedQueue

@@ -18,7 +18,9 @@ extension DeadLetter {
         return (json["jobs"] ?? json).elements ?? [json]
     }
 
+    /// Empty if its format is unknown.
     package var jobs: [DeclaredJob] {
+        if delivery.formatRejection != nil { return [] }
         if let requested {
             return requested.map { ($0["type"]?.string ?? "", $0["subject"]?.string, $0["payload"]?.text ?? "{}") }
         }

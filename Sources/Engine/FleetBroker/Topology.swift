@@ -4,7 +4,7 @@ import FleetModel
 extension FleetBroker {
     /// All exchanges, queues and bindings of the fleet, with queues for these subsystems. It can be declared repeatedly.
     package static func topology(subsystems: some Sequence<String>) -> AMQPTopology {
-        var topology = AMQPTopology()
+        var topology = AMQPTopology(moveMark: QueueMove.mark)
         topology.exchanges = [
             AMQPExchange(
                 name: jobsExchange, kind: "topic", arguments: ["alternate-exchange": .string(unroutableExchange)]),
@@ -70,6 +70,7 @@ extension FleetBroker {
 extension AMQPTopology {
     package func adding(_ other: AMQPTopology) -> AMQPTopology {
         AMQPTopology(
-            exchanges: exchanges + other.exchanges, queues: queues + other.queues, bindings: bindings + other.bindings)
+            exchanges: exchanges + other.exchanges, queues: queues + other.queues, bindings: bindings + other.bindings,
+            moveMark: moveMark ?? other.moveMark)
     }
 }

@@ -87,6 +87,7 @@ final class EnqueueService: Sendable {
     private func serve(_ delivery: AMQPDelivery) async {
         let jobs: [Result<JobDocument, InvalidJobDocument>]
         do {
+            if let rejection = delivery.formatRejection { throw rejection }
             if delivery.flaws.contains(.oversize) {
                 throw Rejection(.tooLarge, "the request has \(delivery.bodyBytes) bytes, which is too large; split it")
             }

@@ -47,12 +47,17 @@ struct OrderedService: Sendable {
 
     /// Runs until the task is cancelled.
     func run() async {
+        var isRenewal = false
         while !Task.isCancelled {
-            do { try await consume() } catch {
+            do {
+                try await consume(isRenewal: isRenewal)
+                isRenewal = true
+            } catch {
+                isRenewal = false
                 if Task.isCancelled { return }
                 logger.warning("the jobs in \(FleetBroker.orderedQueue) wait for the next try: \(error)")
                 // Cancellation ends the sleep and then the loop.
-                try? await Task.sleep(for: error is AMQPError ? Self.patience : .seconds(1))
+                try? await Task.sleep(for: error is AMQPError || error is UnfinishedMove ? Self.patience : .seconds(1))
             }
         }
     }
@@ -63,15 +68,21 @@ struct OrderedService: Sendable {
     }
 
     /// Serves one connection, until it has been quiet for long or the database fails.
-    private func consume() async throws {
+    ///
+    /// - Parameter isRenewal: whether the last connection was in order until now. The broker logs each search for a move, so
+    ///   we do not search again then.
+    private func consume(isRenewal: Bool) async throws {
         // The other dispatchers get nothing until the broker notices that this one hangs.
         var amqp = configuration.watchedAMQP
         amqp.connectionName = "\(configuration.name) ordered"
         var subscription = AMQPSubscription(
             queue: FleetBroker.orderedQueue, prefetch: Self.prefetch, arguments: FleetBroker.ownConsumer)
         subscription.keepsOrder = true
+        subscription.arguments[QueueMove.awareConsumerArgument] = .bool(true)
+        var topology = FleetBroker.topology(subsystems: [])
+        topology.isBound = isRenewal
         let consumer = AMQPConsumer(
-            configuration: amqp, subscriptions: [subscription], topology: FleetBroker.topology(subsystems: []),
+            configuration: amqp, subscriptions: [subscription], topology: topology,
             logger: logger, onEvent: { [store, logger] in store.noteVanishedParts(in: $0, logger: logger) })
         let inbox = Inbox()
         @Sendable func receive() async {
@@ -80,7 +91,20 @@ struct OrderedService: Sendable {
                 inbox.hasMore.notify()
             }
         }
-        try await runTogether([consumer.run, receive]) { try await serve(inbox, consumer) }
+        try await runTogether([consumer.run, receive]) {
+            try await serve(inbox, consumer, checkedGeneration: isRenewal ? 1 : 0)
+        }
+    }
+
+    private struct UnfinishedMove: Error, CustomStringConvertible {
+        let description = "a move of this queue is unfinished, and has earlier jobs; run gaia topology apply"
+    }
+
+    /// An interrupted `gaia topology apply` can have taken the first jobs out of the queue. Later ones must not overtake them.
+    private func requireFirstJobs() async throws {
+        let old = QueueMove(of: FleetBroker.orderedQueue).old
+        let status = try await AMQPSession.withConnection(configuration.amqp) { try await $0.queueStatus(old) }
+        if let status, status.messages > 0 { throw UnfinishedMove() }
     }
 
     /// A message that is not settled yet.
@@ -104,7 +128,8 @@ struct OrderedService: Sendable {
         var heldGroups: Set<ExactText> = []
     }
 
-    private func serve(_ inbox: Inbox, _ consumer: AMQPConsumer) async throws {
+    private func serve(_ inbox: Inbox, _ consumer: AMQPConsumer, checkedGeneration: UInt32) async throws {
+        var checkedGeneration = checkedGeneration
         var open: [Entry] = []
         // The latest marker. It has passed when all messages before it are settled.
         var marked: (marker: QueueMarker, tag: AMQPDeliveryTag)?
@@ -112,6 +137,10 @@ struct OrderedService: Sendable {
         while !Task.isCancelled, ContinuousClock.now - busyAt < Self.quietMax {
             await inbox.hasMore.wait(atMost: open.isEmpty ? Self.quietMax : Self.lockPause)
             let arrived = inbox.deliveries.withLock { exchange(&$0, with: []) }
+            if let generation = arrived.last?.tag.generation, generation > checkedGeneration {
+                try await requireFirstJobs()
+                checkedGeneration = generation
+            }
             var invalid: [(delivery: AMQPDelivery, rejection: Rejection)] = []
             for delivery in arrived {
                 if let marker = QueueMarker(delivery) {

@@ -87,7 +87,7 @@ struct UnroutableService: Sendable {
         var moves: [(message: AMQPMessage, notices: [AMQPMessage])] = []
         var (dead, dropped): ([DeadJob?], [JobIdentity?]) = ([], [])
         for var delivery in open {
-            var rejection = Rejection(.unroutable, reason(delivery, types))
+            var rejection = delivery.formatRejection ?? Rejection(.unroutable, reason(delivery, types))
             if let again = again(delivery, withQueue) {
                 moves.append((again, []))
             } else if let result = try await end(delivery, rejection, types) {

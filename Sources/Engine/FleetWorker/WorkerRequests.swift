@@ -405,7 +405,7 @@ extension Rejection {
     /// message of the same job may wait in the queue.
     fileprivate var concernsJob: Bool {
         switch reason {
-        case .conflict, .malformed, .missingKey, .unroutable: false
+        case .conflict, .malformed, .missingKey, .unroutable, .unknownFormat: false
         case .tooLarge, .unknownType, .invalidJSON, .invalidParameters, .crashesWorkers: true
         }
     }

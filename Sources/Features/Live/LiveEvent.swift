@@ -1,4 +1,5 @@
 import AMQPClient
+import FleetBroker
 import FleetModel
 import FleetStore
 import NIOCore
@@ -30,8 +31,9 @@ struct LiveEvent: Sendable {
         guard case .int(let offset)? = delivery.properties.headers["x-stream-offset"] else { return nil }
         self.offset = offset
         topic = delivery.routingKey == Self.markerTopic ? nil : TopicPattern.words(of: delivery.routingKey)
+        let rejection = delivery.formatRejection
         if topic.map(Self.isOfFleet) == true {
-            let (event, key) = (try? RawJSON(delivery.body), delivery.routingKey)
+            let (event, key) = (rejection == nil ? try? RawJSON(delivery.body) : nil, delivery.routingKey)
             let type = key == "job.rejected" ? nil : event?["data"]?["type"]?.string
             about = About(type: type ?? (key.hasPrefix("session.") ? "session" : "*"), key: event?["subject"]?.string)
         } else {
@@ -41,7 +43,10 @@ struct LiveEvent: Sendable {
             json.member("offset", offset)
             json.member("topic", delivery.routingKey)
             if case .string(let user)? = delivery.properties.headers[Self.userHeader] { json.member("from", user) }
-            if delivery.flaws.contains(.oversize) {
+            if let rejection {
+                json.member("omitted_reason", rejection.description)
+                json.member("data", json: "null")
+            } else if delivery.flaws.contains(.oversize) {
                 json.member("omitted_bytes", delivery.bodyBytes)
                 json.member("data", json: "null")
             } else if let data = try? RawJSON(delivery.body) {

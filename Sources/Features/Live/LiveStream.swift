@@ -39,7 +39,8 @@ final class LiveStream: Sendable {
 
     static let topology = AMQPTopology(
         queues: [AMQPQueue(name: name, arguments: arguments)],
-        bindings: [AMQPBinding(queue: name, exchange: FleetBroker.eventsExchange, routingKey: "#")])
+        bindings: [AMQPBinding(queue: name, exchange: FleetBroker.eventsExchange, routingKey: "#")],
+        moveMark: QueueMove.mark)
 
     /// - Parameter offset: a number, or `last` for the last events that were written together.
     static func subscription(from offset: AMQPValue) -> AMQPSubscription {

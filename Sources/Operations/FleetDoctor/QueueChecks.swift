@@ -17,20 +17,18 @@ extension Checks {
         }
     }
 
-    private var recreate: String { "wait until workers have emptied the queue, delete it, then \(applyRemedy)" }
-
     private func deliveryLimit(_ wanted: AMQPQueue, _ traits: ManagementDocument.Queue, _ place: String) {
         guard case .int(let limit)? = wanted.arguments["x-delivery-limit"] else { return }
         guard let found = traits.least("delivery-limit"), found >= 0 else {
             return add(
-                .deliveryLimitMissing, place, "The queue has no delivery limit.", remedy: recreate,
-                advice: replaceAdvice)
+                .deliveryLimitMissing, place, "The queue has no delivery limit.", remedy: moveRemedy,
+                advice: moveAdvice)
         }
         guard found < Double(limit) else { return }
         add(
             .deliveryLimitLow, place, "The delivery limit is \(Int(found)) instead of \(limit).",
-            remedy: "delete the policy that sets delivery-limit; if it is an argument of the queue: \(recreate)",
-            advice: replaceAdvice)
+            remedy: "delete the policy that sets delivery-limit; if it is an argument of the queue: \(moveRemedy)",
+            advice: moveAdvice)
     }
 
     private func deadLetters(_ wanted: AMQPQueue, _ traits: ManagementDocument.Queue, _ place: String) {
@@ -41,18 +39,18 @@ extension Checks {
                 .deadLetterExchange, place,
                 found.map { "The queue dead-letters to \($0) instead of \(exchange)." }
                     ?? "The queue has no dead-letter exchange.",
-                remedy: recreate, advice: replaceAdvice)
+                remedy: moveRemedy, advice: moveAdvice)
         } else if traits.value("dead-letter-strategy")?.string != "at-least-once" {
             add(
                 .deadLetterStrategy, place, "The queue dead-letters at most once, not at least once.",
-                remedy: recreate, advice: replaceAdvice)
+                remedy: moveRemedy, advice: moveAdvice)
         }
         // With a length limit, `Rules` reports it.
         if traits.value("overflow")?.string != "reject-publish", !traits.hasLimit {
             add(
                 .overflowDrops, place,
                 "The overflow behaviour is \(traits.value("overflow")?.string ?? "drop-head") instead of reject-publish.",
-                remedy: recreate, advice: replaceAdvice)
+                remedy: moveRemedy, advice: moveAdvice)
         }
     }
 

@@ -1,4 +1,5 @@
 import AMQPClient
+import FleetBroker
 
 /// Reads the state of the broker over AMQP, without needing any permission.
 struct SessionProbe: Sendable {
@@ -10,6 +11,11 @@ struct SessionProbe: Sendable {
         try await AMQPSession.withConnection(configuration) { session in
             for exchange in topology.exchanges where try await session.hasExchange(exchange.name) {
                 state.exchanges[exchange.name] = BrokerState.Exchange()
+            }
+            if try await session.hasExchange(QueueMove.mark) {
+                for gate in topology.queues.map({ QueueMove(of: $0.name).gate }) {
+                    if try await session.hasExchange(gate) { state.exchanges[gate] = BrokerState.Exchange() }
+                }
             }
             for queue in topology.queues {
                 guard let status = try await session.queueStatus(queue.name) else { continue }

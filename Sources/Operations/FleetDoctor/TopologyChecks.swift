@@ -4,7 +4,9 @@ import FleetModel
 import FleetStatus
 
 // Remedies for the topology.
-let replaceAdvice = "delete it when it is empty, then apply the topology or import the definitions"
+let replaceAdvice = "delete it, then apply the topology or import the definitions"
+let moveAdvice = "apply the topology, which moves its messages to a new queue"
+let moveRemedy = "run gaia topology apply as gaia-admin; it moves the messages to a new queue"
 let applyRemedy =
     "run gaia topology apply as a user with the permission to declare (gaia-admin), or import the definitions"
 
@@ -44,6 +46,11 @@ extension Checks {
 
     private func queue(_ wanted: AMQPQueue, _ broker: BrokerState) {
         let place = "queue \(wanted.name)"
+        if broker.isMoving(wanted.name) {
+            return add(
+                .moveUnfinished, place, "Its move is unfinished, so messages wait in queues named gaia.move.*.",
+                remedy: "if gaia topology apply has ended, run it again", advice: "apply the topology again")
+        }
         guard let found = broker.queues[wanted.name] else {
             let isStream = wanted.arguments["x-queue-type"] == .string("stream")
             let otherwise = isStream ? "; if the broker has no streams, add live to features.off" : ""
@@ -55,18 +62,19 @@ extension Checks {
         if wanted.arguments[single] != nil, let traits = found.traits, traits.arguments[single] != .bool(true) {
             return add(
                 .queueKind, place, "It has no single active consumer, so groups can lose their order.",
-                remedy: "wait until a dispatcher has emptied it, delete it, then \(applyRemedy)", advice: replaceAdvice)
+                remedy: moveRemedy, advice: moveAdvice)
         }
         guard let kind = found.traits?.kind, case .string(let type)? = wanted.arguments["x-queue-type"], kind != type
         else { return }
         add(
             .queueKind, place, "This is a \(kind) queue instead of a \(type) queue.",
-            remedy: "wait until workers have emptied it, delete it, then \(applyRemedy)", advice: replaceAdvice)
+            remedy: moveRemedy, advice: moveAdvice)
     }
 
     private func binding(_ wanted: AMQPBinding, _ broker: BrokerState) {
         let queue = wanted.queue
-        guard let bindings = broker.bindings, broker.queues[queue] != nil, broker.exchanges[wanted.exchange] != nil
+        guard let bindings = broker.bindings, broker.queues[queue] != nil, broker.exchanges[wanted.exchange] != nil,
+            !broker.isMoving(queue)
         else { return }
         let found = bindings.contains { binding in
             guard binding.exchange == wanted.exchange, binding.queue == queue else { return false }
@@ -80,4 +88,8 @@ extension Checks {
             remedy: applyRemedy,
             advice: "apply the topology, or import the definitions")
     }
+}
+
+extension BrokerState {
+    fileprivate func isMoving(_ queue: String) -> Bool { exchanges[QueueMove(of: queue).gate] != nil }
 }

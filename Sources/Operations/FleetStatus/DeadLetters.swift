@@ -70,7 +70,7 @@ extension DeadLetters {
         }
     }
 
-    /// Publishes messages again that `broker` has read, except those that were too large to read. It changes nothing about a
+    /// Publishes messages again that `broker` has read, except those that it cannot read. It changes nothing about a
     /// message until the broker has confirmed its copy. So this process can die at any step.
     ///
     /// - Returns: for each message that stays in its queue, why.
@@ -88,6 +88,7 @@ extension DeadLetters {
         try await remove(confirmed, broker)
         let reasons = outcomes.compactMap(\.problem)
         let tooLarge = "it is too large to read; publish it again from its source, then drop this one"
-        return reasons + Array(repeating: tooLarge, count: messages.count - whole.count)
+        return reasons
+            + messages.filter { $0.original == nil }.map { $0.delivery.formatRejection?.description ?? tooLarge }
     }
 }

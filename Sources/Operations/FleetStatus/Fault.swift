@@ -25,7 +25,7 @@ extension Fault {
         .exchangeMissing, .exchangeKind, .alternateExchangeMissing, .queueMissing, .queueKind, .bindingMissing,
         .deliveryLimitMissing, .deliveryLimitLow, .deadLetterExchange, .deadLetterStrategy, .overflowDrops,
         .queueUnlimited, .queueExpires, .messagesExpire, .jobsExpire, .queueUnavailable, .queueFull,
-        .resultsUnpublished,
+        .resultsUnpublished, .moveUnfinished,
         .userShared, .permissionMissing, .permissionWide, .tagWide, .guestPassword, .brokerVersion,
         .featureFlag, .consumerTimeoutShort, .memoryAlarm, .memoryHigh, .diskAlarm, .diskLow,
         .nodeDown, .clusterPartition, .queueSingleMember, .queueMembersFew, .brokerWithoutTLS, .managementWithoutTLS,
@@ -52,6 +52,9 @@ extension Fault {
     package static let queueKind = Fault(
         "queue-kind", .error,
         "A queue is not a quorum queue, so it is lost with its node. Or gaia.ordered does not keep its order.")
+    package static let moveUnfinished = Fault(
+        "move-unfinished", .error,
+        "gaia topology apply has not finished the move of a queue: its messages are safe, but nobody gets them.")
     package static let bindingMissing = Fault(
         "binding-missing", .error, "A queue is not bound to its exchange: it receives no messages.")
     package static let deliveryLimitMissing = Fault(

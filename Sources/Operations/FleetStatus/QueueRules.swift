@@ -26,7 +26,7 @@ extension Rules {
                 let policies = names.compactMap(\.self).filter { !$1.isEmpty }.map { "the \($0) \($1)" }
                 let advice =
                     queue.arguments["x-\(property)"] != nil || policies.isEmpty
-                    ? "wait until the queue is empty, delete it, and apply the topology"
+                    ? "apply the topology, which moves its messages to a new queue"
                     : "remove \(property) from \(policies.joined(separator: " or ")), or change its pattern so that it leaves out gaia.*"
                 add(
                     fault.level == .error ? .bad : .warning, "\(queue.name) has \(property): \(effect).", advice,
@@ -106,6 +106,11 @@ extension Rules {
                 .bad, "The broker lacks \(Format.list(missing)).", "apply the topology", command: "gaia topology apply",
                 isFix: true,
                 link: .checks)
+        }
+        if wiring.exchanges.contains(QueueMove.mark) {
+            add(
+                .warning, "The move of a queue is unfinished, so its messages wait elsewhere.",
+                "if gaia topology apply has ended, run it again", command: "gaia topology apply", link: .checks)
         }
         if let fault = wiring.consumersFault {
             add(

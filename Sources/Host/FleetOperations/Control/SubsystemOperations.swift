@@ -204,6 +204,9 @@ package struct RemoveSubsystem: ChangingOperation {
                 else { continue }
                 throw refused("\(shared) can have jobs for it, and no dispatcher consumes them; start one")
             }
+            if try await session.hasExchange(QueueMove(of: queue).gate) {
+                throw refused("the move of its queue is unfinished; run gaia topology apply")
+            }
             guard try await session.hasQueue(queue) else { return }
             try await checkQueue(queue, session)
             // The broker cannot make the deletion depend on an empty queue. So we send new jobs to gaia.unroutable, and look again.

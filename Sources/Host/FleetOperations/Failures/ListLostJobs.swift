@@ -56,13 +56,17 @@ package struct ListLostJobs: FleetOperation {
             return ([], ["the broker has no queue \(queue), so nothing was noted; run gaia topology apply"])
         }
         var (notes, count) = ([LongJobNote](), 0)
+        var refusals: Set<String> = []
         while count < LongJobNote.keptMax * 2, let delivery = try await session.get(queue) {
             if let note = LongJobNote(delivery) { notes.append(note) }
+            if let rejection = delivery.formatRejection, refusals.count < 10 {
+                refusals.insert("a note in \(queue) was not read: \(rejection)")
+            }
             count += 1
             if count.isMultiple(of: notesPerRound) { try await renew() }
         }
-        guard count >= LongJobNote.keptMax, let oldest = notes.first else { return (notes, []) }
-        return (notes, ["\(queue) is full, so it has no notes from before \(text(oldest.time))"])
+        guard count >= LongJobNote.keptMax, let oldest = notes.first else { return (notes, refusals.sorted()) }
+        return (notes, refusals.sorted() + ["\(queue) is full, so it has no notes from before \(text(oldest.time))"])
     }
 
     private static func text(_ time: Int64) -> String {

@@ -28,13 +28,14 @@ struct DeadLetterEraser {
             // Later messages are left out, or a queue that keeps growing would never end.
             var unread =
                 try await broker.queueStatus(queue).map { $0.messages > 0 ? $0.messages : Self.uncountedMax } ?? 0
-            var (removed, kept) = (0, 0)
+            var (removed, kept, unknown) = (0, 0, 0)
             while unread > 0 {
                 var letters: [DeadLetter] = []
                 while letters.count < min(unread, Self.batchMax), let delivery = try await broker.get(queue) {
                     letters.append(DeadLetter(delivery))
                 }
                 unread = letters.isEmpty ? 0 : unread - letters.count
+                unknown += letters.count { $0.delivery.formatRejection != nil }
                 try await renew()
                 let counts = try await erase(letters, broker)
                 (removed, kept) = (removed + counts.removed, kept + counts.kept)
@@ -42,8 +43,16 @@ struct DeadLetterEraser {
             if removed > 0 { try await broker.awaitAcknowledgements(in: queue) }
             let advice =
                 "messages for others too whose copy the broker refused (\(kept)); make room with 'gaia dead drop'"
+            var stays = kept > 0 ? [advice] : []
+            if unknown > 0 {
+                stays.append(
+                    "messages of an unknown format (\(unknown)); upgrade, or remove them with 'gaia dead drop'")
+            }
+            if try await broker.hasExchange(QueueMove(of: queue).gate) {
+                stays.append("the messages of an unfinished move; run 'gaia topology apply'")
+            }
             return [Erasure(queue, .removed, "messages, or the person's entries in them", count: removed)]
-                + (kept > 0 ? [Erasure(queue, .stays, advice)] : [])
+                + stays.map { Erasure(queue, .stays, $0) }
         }
     }
 
