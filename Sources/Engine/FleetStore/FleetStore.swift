@@ -65,6 +65,7 @@ import PostgresClient
 /// | `gaia.needs_undo` | `Failures` | such a job winds down when it is dropped |
 /// | `gaia.needs_undo` | `Retry` | our advice says whether giving a discarded job up would undo its steps |
 /// | `gaia.interrupted_step` | `Jobs` | the error of an indeterminate job names the step that has no result |
+/// | `gaia.unknown_step` | `Jobs` | so does that of a job with a step that this release cannot read |
 /// | `gaia.forget_decoding` | `Jobs` | a restarted job gets a new chance, even if its payload has crashed workers |
 /// | `gaia.break_group_cycles` | `Backlog` | a group can wait for itself through dependencies and calls |
 /// | `gaia.unread_queue` | `Backlog` | a bulk action can count queued jobs only after they have moved to the backlog |

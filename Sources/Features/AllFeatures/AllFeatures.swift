@@ -2,6 +2,7 @@ import DashboardFeature
 import FilesFeature
 import FleetConfiguration
 import FleetHost
+import FleetStore
 import GAIAFleetSubsystems
 import GatewayFeature
 import JobsAPIFeature
@@ -25,5 +26,5 @@ extension Features {
             MemoryFeature(),
             UsabilityFeature(),
         ], subsystems: SubsystemFactory.builtIn, settings: SubsystemFactory.builtInSettings,
-        schemas: [SubsystemFactory.builtInSchema])
+        schemas: [SubsystemFactory.builtInSchema], prerelease: .standard)
 }

@@ -118,7 +118,7 @@ extension JobExplainer {
                 let kind: StepKind = summary.steps.first(where: { $0.name == name })?.kind ?? .step
                 return "\(kind.rawValue) '\(name)' undone"
             }
-            let start = "\(step.kind.rawValue) '\(step.name)'"
+            let start = "\(step.kindName) '\(step.name)'"
             if let outcome = step.groupOutcome { return "\(start) \(outcome)" }
             return "\(start) \(step.state)\(step.isSkipped ? ", and skipped later" : "")\(excerpt(step.output))"
         }

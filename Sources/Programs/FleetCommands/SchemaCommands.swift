@@ -31,8 +31,8 @@ struct MigrateCommand: AsyncParsableCommand {
         try await loaded.withStore("gaia migrate", connections: 2, statementTimeout: .zero) { [revertFunctions] store in
             let schemas = loaded.features.schemas
             let applied = try await store.migrate(
-                schemas, ifPresent: loaded.features.unusedSchemas, revertsFunctions: revertFunctions,
-                progress: { Terminal.print("\($0)") })
+                schemas, ifPresent: loaded.features.unusedSchemas, prerelease: loaded.features.prerelease,
+                revertsFunctions: revertFunctions, progress: { Terminal.print("\($0)") })
             for name in applied { Terminal.print("applied \(name)") }
             if case .ahead(let names) = try await store.schemaStatus(schemas) {
                 return Terminal.print(
@@ -71,9 +71,16 @@ struct TopologyCommand: AsyncParsableCommand {
                 You can run it at any time. Workers and dispatchers do the same when they start, if their user has the \
                 permission. The subsystems of your own services are included once their workers have started. To enqueue jobs \
                 before that, use gaia subsystem add.
+
+                If a queue has other arguments, it moves the messages to a new queue of the same name. If it is interrupted, run \
+                it again. To move a queue that has consumers, it needs management.url.
                 """)
 
         @OptionGroup var settings: SettingsOptions
+        @Option(
+            duration: "How long a move waits for consumers, for room in a queue, or for another move.",
+            in: .seconds(1) ... .seconds(86_400))
+        var wait: Duration = .seconds(180)
 
         func run() async throws {
             let loaded = try settings.load()
@@ -83,11 +90,15 @@ struct TopologyCommand: AsyncParsableCommand {
                 try await loaded.databaseURL == nil ? loaded.perform(ListTypes()) : ListTypes().performDirectly(loaded)
             types.warn()
             var topology = FleetBroker.topology(subsystems: types.subsystems)
-            try await AMQPSession.withConnection(amqp) { try await $0.declare(topology) }
+            let update = TopologyUpdate(amqp, management: try loaded.management(fallback: amqp), patience: wait) {
+                Terminal.print("\($0)")
+            }
+            try await update.requireKnownFormat()
+            var refusals = try await update.apply(topology)
             // A broker can close the connection when it refuses a type of queue. So each feature has its own.
             for feature in loaded.features.on where !feature.topology.queues.isEmpty {
                 do {
-                    try await AMQPSession.withConnection(amqp) { try await $0.declare(feature.topology) }
+                    refusals += try await update.apply(feature.topology)
                     topology = topology.adding(feature.topology)
                 } catch {
                     guard (error as? AMQPError)?.refusesQueueType == true else { throw error }
@@ -96,6 +107,7 @@ struct TopologyCommand: AsyncParsableCommand {
                     Terminal.error("\(error)")
                 }
             }
+            try await update.conclude(refusals)
             Terminal.print(
                 "declared \(topology.exchanges.count) exchanges, \(topology.queues.count) queues, "
                     + "\(topology.bindings.count) bindings"

@@ -59,7 +59,8 @@ extension FleetConfiguration {
         let name = "dispatcher-\(ProcessInfo.processInfo.processIdentifier)\(developmentSuffix)"
         let configuration = try await dispatcher(name: server.address.isLoopback ? name : nil)
         let (steps, token) = try await withStore("gaia up", connections: 2, statementTimeout: .zero) { store in
-            let steps = try await store.migrate(features.schemas, ifPresent: features.unusedSchemas)
+            let steps = try await store.migrate(
+                features.schemas, ifPresent: features.unusedSchemas, prerelease: features.prerelease)
             if replacesRoots { try await store.removeUnusedRoots() }
             if let kept = access.token, try await store.token("gaia-up", hasSecret: kept) { return (steps, kept) }
             let token = AccessSecret.random()

@@ -24,7 +24,7 @@ struct TrialRelease: Program {
             name: engine.name, tables: "\(engine.tables)\n\(column)\ncreate index \(index)",
             migrations: engine.migrations + [column, "create index concurrently \(index)"],
             functions: [engine.functions.replacing(line, with: "\(line) new.trial_note := 'trial';")], release: version,
-            oldestRelease: FleetModel.version)
+            oldestRelease: FleetModel.oldestCompatibleVersion)
         return features
     }()
 }

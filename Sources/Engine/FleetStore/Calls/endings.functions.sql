@@ -17,14 +17,21 @@ begin
         else not gaia.has_open_dependents(child.subsystem, child.key) and gaia.needs_undo(child, depth + 1) end;
 end $$;
 
+-- Whether a job has steps that were recorded before steps could declare an undo, and its handler has not come to a wait since. Its undos
+-- are then in doubt although no step was lost. Only the conversion of a prerelease's database leaves such jobs.
+create or replace function gaia.has_undeclared_undos(job gaia.job) returns boolean
+language sql immutable as $$
+    select job.undos_doubted and not job.steps_doubted and (job.finished_at is null or job.ends_as is not null)
+$$;
+
 -- Whether a job may have run a step with an undo that has no row, because a failover or a restore has lost it.
 create or replace function gaia.may_have_lost_undo(job gaia.job) returns boolean
 language plpgsql stable as $$
 begin
-    if not (job.undos_doubted or job.state = 'running') or not job.repeatable
+    if not (job.undos_doubted and job.steps_doubted or job.state = 'running') or not job.repeatable
         or not exists (select from gaia.type_with_undo where type = job.type) then
         return false;
-    elsif job.undos_doubted then
+    elsif job.undos_doubted and job.steps_doubted then
         return true;
     end if;
     -- The flag is set only when the attempt ends: see gaia.job_changed.
@@ -38,7 +45,7 @@ language plpgsql stable as $$
 begin
     if job.erased or depth > (gaia.step_limits()).call_depth then
         return false;
-    elsif gaia.may_have_lost_undo(job) then
+    elsif gaia.may_have_lost_undo(job) or gaia.has_undeclared_undos(job) then
         return true;
     elsif job.steps = 0 then
         return false;

@@ -69,10 +69,12 @@ language sql stable as $$
     select jsonb_build_object(
         'kind', case cause
             when 'cancelled' then 'cancelled' when 'indeterminate' then 'unsafe' when 'step' then 'unsafe'
+            when 'unknown-step' then 'unsafe'
             when 'discarded' then 'permanent' when 'deadline' then 'permanent' when 'expired' then 'permanent' else 'transient' end,
         'code', case cause
             when 'cancelled' then 'cancelled' when 'discarded' then 'poison' when 'deadline' then 'deadline'
-            when 'expired' then 'expired' when 'step' then 'step.indeterminate' else 'worker-lost' end,
+            when 'expired' then 'expired' when 'step' then 'step.indeterminate' when 'unknown-step' then 'step.undecodable'
+            else 'worker-lost' end,
         'message', case cause
             when 'cancelled' then coalesce(
                 (select reason from gaia.cancellation where subsystem = the_subsystem and key = the_key),
@@ -80,6 +82,7 @@ language sql stable as $$
             when 'indeterminate' then 'its worker was lost while it ran, and the job must not be repeated'
             when 'step' then format(
                 'the step ''%s'' has begun, has no result, and must not be repeated', gaia.interrupted_step(the_subsystem, the_key))
+            when 'unknown-step' then gaia.unknown_step(the_subsystem, the_key)
             when 'discarded' then 'its worker was lost three times, the last time while it ran only this job'
             when 'deadline' then 'the job did not finish before its deadline'
             when 'expired' then 'the job expired before a worker started it'

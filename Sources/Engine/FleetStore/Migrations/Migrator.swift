@@ -12,20 +12,38 @@ extension FleetStore {
     ///
     /// - Parameters:
     ///   - unused: schemas to migrate only if the database has them. The triggers of a feature still run while it is off.
+    ///     If you give this list, any further schema in the database is unknown, and is refused unless a newer release has added it.
+    ///   - prerelease: needed for a database that no release after 0.1.0 has migrated yet.
     ///   - revertsFunctions: also applies functions that a newer program has replaced. Tables never go back.
     ///   - progress: gets a line before each step that can take long.
     /// - Returns: the names of the schemas whose functions were applied.
-    /// - Throws: ``NotReady`` if this program is too old for the database, or if a live worker is too old for the new schemas.
+    /// - Throws: ``NotReady`` if this program is too old for the database or does not know it, or if a live worker is too old for
+    ///   the new schemas.
     @discardableResult
     package func migrate(
-        _ schemas: [Schema], ifPresent unused: [Schema] = [], revertsFunctions: Bool = false,
-        progress: (String) -> Void = { _ in }
+        _ schemas: [Schema], ifPresent unused: [Schema]? = nil, prerelease: Prerelease? = nil,
+        revertsFunctions: Bool = false, progress: (String) -> Void = { _ in }
     ) async throws -> [String] {
+        _ = try await hasHistory()
         var applied: [String]?
         while applied == nil {
-            applied = try await withMigrationLock(progress) { session, history in
-                let wanted = try schemas + unused.filter { try history.state(of: $0) != .missing }
-                let states = try wanted.map { try history.state(of: $0) }
+            applied = try await withMigrationLock(progress) { session, found in
+                var history = found
+                let wanted = try schemas + (unused ?? []).filter { try found.state(of: $0) != .missing }
+                try history.refuseNewer(besides: schemas + (unused ?? []))
+                if let unused { try history.refuseUnknown(besides: schemas + unused) }
+                var states = try wanted.map { try history.state(of: $0) }
+                if let name = history.uncheckedSchema {
+                    guard let prerelease else {
+                        throw NotReady("the schema '\(name)' is out of date; run: gaia migrate")
+                    }
+                    if try await prerelease.adopt(history, in: session, progress: progress) {
+                        history = try SchemaHistory(await session.execute(SQL.migrationHistory()))
+                        states = try wanted.map { try history.state(of: $0) }
+                        // Each migration needs a transaction of its own. Without any, the conversion commits with its functions.
+                        for case .migrating in states { return nil }
+                    }
+                }
                 let due = zip(wanted, states).filter { $0.1 != .current && ($0.1 != .replaced || revertsFunctions) }
                 for case (let schema, .migrating(let number)) in due {
                     progress("applying migration \(number) of \(schema.name)")
@@ -120,12 +138,21 @@ extension FleetStore {
         if !schema.functions.isEmpty { try await session.script(schema.functions) }
     }
 
-    /// - Throws: ``NotReady`` if this program is too old for the database.
+    /// - Throws: ``NotReady`` if the database has tables of the fleet, but no record of their versions.
+    private func hasHistory() async throws -> Bool {
+        let found = try await pool.execute(SQL.migrationLayout())
+        if found.hasHistory || !found.hasTables { return found.hasHistory }
+        throw NotReady(
+            "the schema gaia has tables, but gaia.migration does not say which version they have; restore that table if it is lost. "
+                + "If a development build before commit cd6d4786 has made them, they cannot be migrated: let that build finish its "
+                + "jobs, and give this program a new database")
+    }
+
+    /// - Throws: ``NotReady`` if this program is too old for the database, or does not know the version of one of these schemas.
     package func schemaStatus(_ schemas: [Schema] = [.engine]) async throws -> SchemaStatus {
-        guard try await pool.execute(SQL.migrationTableExists(name: "migration")) else {
-            return .empty
-        }
+        guard try await hasHistory() else { return .empty }
         let history = try SchemaHistory(await pool.execute(SQL.migrationHistory()))
+        try history.refuseNewer(besides: schemas)
         let behind = try schemas.filter { try ![.current, .replaced].contains(history.state(of: $0)) }
         if !behind.isEmpty { return .behind(behind.map(\.name)) }
         let ahead = try schemas.filter { try history.state(of: $0) == .replaced }
@@ -139,48 +166,5 @@ extension Schema {
         SQL.migrationRecord(
             name: name, namespace: namespace, version: version, release: release, oldestRelease: oldestRelease,
             functionsHash: hasFunctions ? functionsHash : nil, functions: hasFunctions ? functions : nil)
-    }
-}
-
-/// The rows of `gaia.migration`.
-private struct SchemaHistory {
-    enum State: Equatable {
-        case missing, current
-        /// The migration with this number is the next.
-        case migrating(Int)
-        /// The tables are up to date, but the functions are not.
-        case outdated
-        /// A newer program has migrated the schema.
-        case replaced
-    }
-
-    private let rows: [String: [SQL.MigrationHistoryRow]]
-
-    var isEmpty: Bool { rows.isEmpty }
-
-    init(_ found: [SQL.MigrationHistoryRow]) { rows = Dictionary(grouping: found, by: \.name) }
-
-    func state(of schema: Schema) throws -> State {
-        guard let applied = rows[schema.name], let last = applied.last else { return .missing }
-        if let row = applied.last(where: { Self.isOlder(schema.release, than: $0.oldestRelease) }) {
-            throw NotReady(
-                "this program (\(schema.release)) is too old for the database: release \(row.release) has migrated the schema "
-                    + "'\(schema.name)'; install \(row.oldestRelease) or later")
-        }
-        if last.version < schema.version { return .migrating(last.version + 1) }
-        if last.functionsHash == schema.functionsHash { return .current }
-        if Self.isOlder(last.release, than: schema.release) { return .outdated }
-        if Self.isOlder(schema.release, than: last.release) || last.version > schema.version { return .replaced }
-        // Two builds of one release have different functions. The build that came to the database first counts as the older one.
-        let wasApplied = applied.contains { $0.functionsHash == schema.functionsHash }
-        return wasApplied && last.functionsHash != nil ? .replaced : .outdated
-    }
-
-    /// Compares versions such as 0.10.2, without a suffix such as `-rc.1`.
-    static func isOlder(_ release: String, than other: String) -> Bool {
-        func numbers(_ version: String) -> [Int] {
-            version.prefix { $0.isNumber || $0 == "." }.split(separator: ".").compactMap { Int($0) }
-        }
-        return numbers(release).lexicographicallyPrecedes(numbers(other))
     }
 }

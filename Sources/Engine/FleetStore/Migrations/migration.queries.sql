@@ -62,6 +62,11 @@ end $$;
 -- name: migrationTableExists :one
 select to_regclass('gaia.' || @name) is not null;
 
+-- name: migrationLayout :one
+-- The earliest builds had no table gaia.migration, or one without versions.
+select exists (select from pg_attribute where attrelid = to_regclass('gaia.migration') and attname = 'oldest_release') as has_history,
+    coalesce(to_regclass('gaia.migration'), to_regclass('gaia.job')) is not null as has_tables;
+
 -- name: migrationHistory :many
 select name, version, release, oldest_release, functions_hash from gaia.migration order by id;
 

@@ -28,7 +28,9 @@ package struct StoredValue: Sendable {
 package struct StepRecord: Sendable {
     package let number: Int
     package let name: String
-    package let kind: StepKind
+    /// A later release can add kinds. We still show such a step, because its job stops for an operator.
+    package let kindName: String
+    package var kind: StepKind? { StepKind(rawValue: kindName) }
     /// As in `gaia.step`.
     package let state: String
     /// Whether the job's last attempt was told to wait for it, and it is not over.
@@ -91,8 +93,8 @@ package struct StepRecord: Sendable {
     /// It must not be repeated, has begun, and has no result.
     package var isStarted: Bool { state == "started" }
 
-    fileprivate init(_ row: SQL.StepSummaryRow, of job: JobRecord, for access: JobAccess) throws {
-        kind = try StepKind(stored: row.kind)
+    fileprivate init(_ row: SQL.StepSummaryRow, of job: JobRecord, for access: JobAccess) {
+        kindName = row.kind
         (number, name, state, isAwaited, signal) = (row.number, row.name, row.state, row.isAwaited, row.signal)
         child = row.child.flatMap { JobIdentity($0) }
         (startedAt, until, finishedAt) = (row.startedAt.iso8601, row.until?.iso8601, row.finishedAt?.iso8601)
@@ -109,7 +111,7 @@ package struct StepRecord: Sendable {
         JSONWriter.object { json in
             json.member("number", number)
             json.member("name", name)
-            json.member("kind", kind.rawValue)
+            json.member("kind", kindName)
             json.member("state", state)
             if let signal { json.member("signal", signal) }
             if let child { json.member("child", child.description) }
@@ -169,8 +171,8 @@ extension FleetStore {
         let signals = try await pool.execute(
             SQL.unreadSignals(
                 valueBytesMax: bytesMax, key: job.key, subsystem: job.subsystem, atMost: StepSummary.signalsMax))
-        return try StepSummary(
-            steps: steps.map { try StepRecord($0, of: record, for: access) },
+        return StepSummary(
+            steps: steps.map { StepRecord($0, of: record, for: access) },
             stepCount: Int(steps.first?.total ?? 0),
             signals: signals.map { row in
                 UnreadSignal(
@@ -198,7 +200,7 @@ extension FleetStore {
             SQL.stepPage(
                 key: job.key, subsystem: job.subsystem, name: name, after: Int64(after), bytesMax: 1 << 20,
                 atMost: count))
-        let steps = try rows.map { try StepRecord($0, of: job, for: access) }
+        let steps = rows.map { StepRecord($0, of: job, for: access) }
         let left = Int(rows.first?.total ?? 0)
         return (steps, left > steps.count ? steps.last?.number : nil)
     }

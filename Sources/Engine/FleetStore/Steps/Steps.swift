@@ -64,11 +64,18 @@ package final class StepStore: Sendable {
         }
         var steps: [[UInt8]: RecordedStep] = [:]
         for row in rows {
-            steps[Array(row.name.utf8)] = try RecordedStep(
-                kind: StepKind(stored: row.kind),
-                answer: StepAnswer(row.state, row.output, failures: row.failures, step: row.name), number: row.number,
-                undo: row.undo.flatMap { StepUndo(rawValue: $0) }, isGuarded: row.isGuarded, isSkipped: row.isSkipped,
-                branch: row.branch, within: row.within)
+            do {
+                steps[Array(row.name.utf8)] = try RecordedStep(
+                    kind: StepKind(stored: row.kind),
+                    answer: StepAnswer(row.state, row.output, failures: row.failures, step: row.name),
+                    number: row.number, undo: row.undo.map { try StepUndo(stored: $0) }, isGuarded: row.isGuarded,
+                    isSkipped: row.isSkipped, branch: row.branch, within: row.within)
+            } catch let unknown as UnknownState {
+                // We cannot tell whether the step has had its effect, so the job waits for an operator.
+                let message = "the step '\(row.name)' has the unknown kind, state or undo '\(unknown.name)'"
+                throw JobFailure(
+                    .unsafe, code: "step.undecodable", message: "\(message); upgrade this worker, and retry the job")
+            }
         }
         return steps
     }

@@ -96,7 +96,8 @@ begin
                 unread[place] := null;
             end if;
         else
-            continue when wait.until > now();
+            -- A later release can add a kind of wait: see gaia.unknown_step.
+            continue when wait.kind <> 'sleep' or wait.until > now();
             wait.state := 'succeeded';
         end if;
         if wait.state = 'succeeded' and locked.step_bytes + bytes + octet_length(wait.output) > (gaia.step_limits()).total_bytes then

@@ -60,6 +60,21 @@ language sql stable as $$
     limit 1
 $$;
 
+-- For a locked job with undeclared undos. Before its replay, we give each step that is done an undo, so that the replay runs those that the
+-- handler declares. If the replay and all these undos have succeeded, the other steps have none.
+create or replace function gaia.assume_undos(locked gaia.job) returns void
+language plpgsql as $$
+begin
+    if not locked.is_replayed then
+        update gaia.step set undo = 'on-cancel'
+        where key = locked.key and subsystem = locked.subsystem and undo is null and kind in ('step', 'call') and gaia.is_done(step)
+          and within is null and not starts_with(name, 'undo:');
+    elsif ((gaia.last_error(locked.errors)).at::timestamptz >= locked.claimed_at) is not true and not exists (
+        select from gaia.steps_of(locked.subsystem, locked.key) step where starts_with(name, 'undo:') and not gaia.is_done(step)) then
+        update gaia.step set undo = null where key = locked.key and subsystem = locked.subsystem and gaia.is_outstanding(step);
+    end if;
+end $$;
+
 -- Takes a locked job whose end is decided as far as it can go now.
 create or replace function gaia.continue_ending(locked gaia.job) returns void
 language plpgsql as $$
@@ -86,6 +101,7 @@ begin
     elsif exists (select from gaia.steps_of(locked.subsystem, locked.key) where state = 'waiting') then
         return;
     elsif has_undos then
+        perform gaia.assume_undos(locked) where gaia.has_undeclared_undos(locked);
         error := gaia.undo_error(locked);
     end if;
     if error ->> 'code' = 'undo.missed' and not locked.is_replayed then

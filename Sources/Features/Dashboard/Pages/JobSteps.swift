@@ -38,7 +38,7 @@ extension DashboardPages {
             }
             let notes = StepRecord.notes(on: RawJSON(unchecked: step.document)).map { "· \($0) " }.joined()
             let details: HTML =
-                "\(step.kind.rawValue) \(target(of: step)) \(notes, max: 300)\(end(of: step))\(result(of: step))"
+                "\(step.kindName) \(target(of: step)) \(notes, max: 300)\(end(of: step))\(result(of: step))"
             // An `all` has a row only if a branch has stopped it.
             let shownState: String = step.kind == .all && step.state == "succeeded" ? "stopped" : step.shownState
             return TimelineTable.Row(

@@ -17,6 +17,7 @@ package struct Features: Sendable {
     package private(set) var on: [any Feature]
     /// The trial release of the tests replaces it.
     package var engineSchema = Schema.engine
+    package let prerelease: Prerelease?
     package let builtIn: [SubsystemFactory]
     private let builtInSettings: [any SettingGroup.Type]
     private let builtInSchemas: [Schema]
@@ -24,8 +25,9 @@ package struct Features: Sendable {
     /// - Parameter subsystems: those that the program has without any feature, with their `settings` and `schemas`.
     package init(
         _ all: [any Feature], subsystems: [SubsystemFactory] = [], settings: [any SettingGroup.Type] = [],
-        schemas: [Schema] = []
+        schemas: [Schema] = [], prerelease: Prerelease? = nil
     ) {
+        self.prerelease = prerelease
         (self.all, on, builtIn, builtInSettings, builtInSchemas) = (all, all, subsystems, settings, schemas)
     }
 

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from . import values
-from .errors import CallFailed, SignalTimedOut, StepError, StepFailed
+from .errors import CallFailed, Failure, SignalTimedOut, StepError, StepFailed
 
 Step = dict[str, Any]
 """A step as the fleet describes it: `state`, `kind`, `number`, and `output` or `error`."""
@@ -12,6 +12,20 @@ Step = dict[str, Any]
 UNDO = "undo:"
 DONE = ("succeeded", "erased", "unstorable", "removed")  # The step has had its effect, although its result can be gone.
 _ENDS = (*DONE, "failed", "timed-out")
+_KNOWN = {
+    "kind": ("step", "sleep", "signal", "call", "all", "first"),
+    "state": (*_ENDS, "running", "started", "retrying", "waiting", "withdrawn", "again", "skipped"),
+    "undo": ("on-cancel", "on-failure"),
+}
+
+
+def refuse_unknown(steps: dict[str, Step]) -> None:
+    """A later release can add kinds and states. Such a step may have had its effect, so its job must not run."""
+    for name, step in steps.items():
+        for member, known in _KNOWN.items():
+            if step.get(member) not in (None, *known):
+                message = f"the step '{name}' has the unknown {member} '{step[member]}'; upgrade this worker, and retry the job"
+                raise Failure(message, kind="unsafe", code="step.undecodable")
 
 
 def has_ended(step: Step | None) -> bool:

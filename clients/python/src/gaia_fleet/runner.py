@@ -16,6 +16,7 @@ from .errors import Cancelled, Failure, Relabelled, StepFailed, Suspended
 from .hooks import Hooks, around
 from .interrupts import interruptible
 from .job import Job, PlainJob
+from .record import refuse_unknown
 from .runtimes import finish
 
 
@@ -50,6 +51,8 @@ async def run(attempt: Attempt, hooks: Sequence[Hooks], start_body: threads.Star
 
 
 async def _handle(attempt: Attempt, job: Job | PlainJob) -> Outcome:
+    if attempt.claim["steps"]:
+        refuse_unknown(attempt.claim["steps"])
     definition = attempt.definition
     handler = definition.bind(job, job.arguments)
     is_winding_down = attempt.claim.get("undo_reason") is not None

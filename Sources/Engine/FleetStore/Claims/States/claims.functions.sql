@@ -45,6 +45,7 @@ language sql stable as $$
             job.undos_doubted or case when job.state = 'running' then gaia.may_have_lost_steps(job.token) else false end as undos_doubted,
             -- Why the job must not run, or null. 'step': an earlier attempt has begun a step that must not be repeated.
             case when job.steps_started > 0 then 'step'
+                when job.steps > 0 and gaia.unknown_step(job.subsystem, job.key) is not null then 'unknown-step'
                 when not job.is_undoing and (
                     exists (select from gaia.cancellation_by_key(job.subsystem, job.key))
                     or gaia.run_cancel_reason(job.run, job.is_cleanup) is not null) then 'cancelled'
@@ -55,7 +56,7 @@ language sql stable as $$
     lateral (select (freed).finished_at is not null as has_ended, (freed).finished_at is null and obstacle is null as starts) verdict,
     lateral (
         select case when has_ended then (freed).state
-                when obstacle = 'step' then 'indeterminate'
+                when obstacle in ('step', 'unknown-step') then 'indeterminate'
                 when obstacle = 'cancelled' then 'cancelled'
                 when obstacle in ('deadline', 'expired') then 'discarded'
                 else 'running' end as state,
