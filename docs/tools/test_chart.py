@@ -4,13 +4,13 @@ import json
 import re
 import shutil
 import subprocess
+from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
-from rig import PATIENCE
-
 from program import ROOT
+from rig import PATIENCE
 
 CHART = ROOT / "configs/helm"
 SERVERS = {"database": {"url": "postgres://gaia@db:5432/gaia"}, "amqp": {"url": "amqp://gaia@a:5672,b:5672/"}}
@@ -328,8 +328,8 @@ def test_helm_says_what_is_wrong_with_a_value(helm: str) -> None:
 
 
 @pytest.mark.long
-def test_helm_accepts_each_example_of_the_guide(helm: str) -> None:
-    blocks = re.findall(r"(?s)```yaml\n(.*?)```", (ROOT / "docs/how-to/kubernetes.md").read_text())
+def test_helm_accepts_each_example_of_the_guide(helm: str, root: Path = ROOT) -> None:
+    blocks = re.findall(r"(?s)```yaml\n(.*?)```", (root / "docs/how-to/kubernetes.md").read_text())
     for values in map(yaml.safe_load, blocks):
         # That block is for prometheus-adapter.
         if "externalRules" not in values:

@@ -18,12 +18,26 @@ PROGRAMS = Path(os.environ["GAIA_TEST_BINARY"]).parent
 PLAIN = {name: value for name, value in os.environ.items() if not name.startswith("GAIA_")}
 
 
-def blocks(language: str) -> list[str]:
-    return re.findall(rf"(?ms)^```{language}\n(.*?)^```$", README)
+def blocks(language: str, readme: str = README) -> list[str]:
+    return re.findall(rf"(?ms)^```{language}\n(.*?)^```$", readme)
 
 
-def block(language: str) -> str:
-    return blocks(language)[0]
+def follow(root: Path, processes: Processes, exports: str) -> None:
+    """Runs the programs and commands of the README in `root`. `exports` names the fleet, and a PATH with `gaia` and `hello`."""
+    readme = (root / "README.md").read_text()
+    (processes.folder / "send.py").write_text(blocks("python", readme)[0])
+    assert blocks("swift", readme)[0] == (root / "docs/examples/hello/Sources/hello/main.swift").read_text()
+    hello = processes.start(["bash", "-c", exports + "exec hello"], PLAIN)
+    until(lambda: " serves hello.greet.v1" in processes.log(hello))
+    commands = re.findall(r"(?m)^\$ (.*)\n((?:(?!\$ |```).*\n)*)", readme)
+    assert len(commands) == 4
+    for command, shown in commands[1:]:
+        script = exports + command.replace(".venv/bin/python", sys.executable)
+        if "gaia worker" in command:
+            processes.start(["bash", "-c", script + "; wait"], PLAIN)
+            continue
+        done = subprocess.run(["bash", "-c", script], env=PLAIN, cwd=processes.folder, timeout=PATIENCE, capture_output=True)
+        assert done.stdout.decode() == shown, done.stderr
 
 
 @pytest.fixture
@@ -53,19 +67,7 @@ def test_the_examples_work_as_shown(directory: str, processes: Processes) -> Non
         until(lambda url=url: urllib3.request("GET", url, timeout=PATIENCE).status == 200)
 
     # The launcher has installed pika, and built the example.
-    (processes.folder / "send.py").write_text(block("python"))
-    assert block("swift") == (ROOT / "docs/examples/hello/Sources/hello/main.swift").read_text()
-    hello = processes.start(["bash", "-c", exports + "exec hello"], PLAIN)
-    until(lambda: " serves hello.greet.v1" in processes.log(hello))
-    commands = re.findall(r"(?m)^\$ (.*)\n((?:(?!\$ |```).*\n)*)", README)
-    assert len(commands) == 4
-    for command, shown in commands[1:]:
-        script = exports + command.replace(".venv/bin/python", sys.executable)
-        if "gaia worker" in command:
-            processes.start(["bash", "-c", script + "; wait"], PLAIN)
-            continue
-        done = subprocess.run(["bash", "-c", script], env=PLAIN, cwd=processes.folder, timeout=PATIENCE, capture_output=True)
-        assert done.stdout.decode() == shown, done.stderr
+    follow(ROOT, processes, exports)
 
     ((management, user, password),) = re.findall(r"management UI: (\S+) \(user (\w+), password (\S+)\)", banner)
     login = urllib3.make_headers(basic_auth=f"{user}:{password}")

@@ -10,9 +10,8 @@ import time
 from pathlib import Path
 
 import pytest
-from rig import PATIENCE, ROOT, Process, Rig, free_port, until
-
 from git_url import BUILD_PATIENCE, publish
+from rig import PATIENCE, ROOT, Process, Rig, free_port, until
 
 # A block of code, with the last line of the text before it.
 BLOCK = re.compile(r"^([^\n]*)\n\n```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -33,8 +32,8 @@ class Reader:
         path = [str(Path(rig.servers.program).parent), str(Path(sys.executable).parent), os.environ["PATH"]]
         self.environment = rig.servers.environment | rig.environment | {"PATH": os.pathsep.join(path)}
 
-    def follow(self, page: str) -> None:
-        text = (ROOT / "docs/tutorials" / page).read_text()
+    def follow(self, page: str, root: Path = ROOT) -> None:
+        text = (root / "docs/tutorials" / page).read_text()
         for port in set(re.findall(r"GAIA_ADMIN_LISTEN=(\d+) .* &\n", text)):
             text = re.sub(rf"\b{port}\b", str(free_port()), text)
         blocks = BLOCK.findall(text)

@@ -8,6 +8,7 @@ import threading
 from collections.abc import Iterator
 from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -55,8 +56,8 @@ def site() -> Iterator[Site]:
 
 
 @pytest.mark.long
-def test_the_nightly_run_reports_a_failed_part_and_can_be_retried_and_cancelled(rig: Rig, site: Site) -> None:
-    example = (ROOT / "docs/examples/nightly.py").read_text()
+def test_the_nightly_run_reports_a_failed_part_and_can_be_retried_and_cancelled(rig: Rig, site: Site, root: Path = ROOT) -> None:
+    example = (root / "docs/examples/nightly.py").read_text()
     assert len(example.splitlines()) <= 40
     (rig.folder / "nightly.py").write_text(example)
     (rig.folder / "pages.json").write_text(json.dumps([{"customer": f"c{n % 3}", "url": f"{site.url}/{n}"} for n in range(20)]))
@@ -104,8 +105,8 @@ def test_a_limit_for_subjects_holds_for_python_handlers(rig: Rig) -> None:
     assert all(job.result(PATIENCE) for job in jobs)
 
 
-def test_the_first_code_of_the_guide_works(rig: Rig) -> None:
-    app, sender, *_ = re.findall(r"```python\n(.*?)```", (ROOT / "docs/reference/python.md").read_text(), re.DOTALL)
+def test_the_first_code_of_the_guide_works(rig: Rig, root: Path = ROOT) -> None:
+    app, sender, *_ = re.findall(r"```python\n(.*?)```", (root / "docs/reference/python.md").read_text(), re.DOTALL)
     (rig.folder / "app.py").write_text(app)
     rig.worker(fleet="app:fleet", folder=rig.folder)
     assert subprocess.check_output([sys.executable, "-c", sender], env=rig.environment, cwd=rig.folder) == b"Hello, Ada!\n"
@@ -134,8 +135,8 @@ audit = Module(succeeded=lambda *what: note("succeeded", *what), failed=lambda k
 """
 
 
-def test_the_migrated_task_file_works(rig: Rig) -> None:
-    _, after = re.findall(r"```python\n(.*?)```", (ROOT / "docs/how-to/migrating.md").read_text(), re.DOTALL)
+def test_the_migrated_task_file_works(rig: Rig, root: Path = ROOT) -> None:
+    _, after = re.findall(r"```python\n(.*?)```", (root / "docs/how-to/migrating.md").read_text(), re.DOTALL)
     shop = f"{rig.subsystem}_shop"
     (rig.folder / "tasks.py").write_text(after.replace('subsystem="shop"', f"subsystem={shop!r}"))
     (rig.folder / "shop.py").write_text(SHOP)
