@@ -56,6 +56,8 @@ class Package:
         return self.program(folder, "", "-parse-as-library", runner)
 
     def objects_of(self, module: str) -> list[Path]:
+        if self.output / f"{module}.o" in self.objects:
+            return []
         if module in self.build.plan:
             return [Path(file) for file in self.build.plan[module]["objects"]]
         return sorted((PROGRAMS / f"{module}.build").rglob("*.o"))

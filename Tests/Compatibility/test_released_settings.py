@@ -21,7 +21,7 @@ def refusal(text, folder):
     (secret := folder / "secret").write_text(JWT_SECRET)
     (file := folder / "gaia.yaml").write_text(re.sub(r"/(run/secrets|etc/gaia)/[\w./-]+", str(secret), text))
     environment = {name: JWT_SECRET for name in ["GAIA_JWT_SECRET", *re.findall(r"GAIA_SECRET_\w+", text)]}
-    if re.search(r"(?m)^jwt:\n(?: .*\n)*? +secret_file:", text):
+    if "secret_file" in (yaml.safe_load(text).get("jwt") or {}):
         del environment["GAIA_JWT_SECRET"]
     command = [os.environ["GAIA_TEST_BINARY"], "token", "sign", "ada", "--grant=enqueue:a", "--config", file]
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=PATIENCE)
