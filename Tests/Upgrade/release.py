@@ -1,4 +1,4 @@
-"""Makes the dump of this release, and restores the dumps in the folder `releases`. `Tests/Upgrade/test --dump` runs this file."""
+"""Reads and writes the dumps of databases in the folder `releases`."""
 
 import gzip
 import json
@@ -8,20 +8,27 @@ import socket
 import subprocess
 import sys
 import tempfile
+from datetime import timedelta
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+import gaia_fleet
 import psycopg
 from psycopg import pq
-from rig import ROOT, private_servers
+from rig import PATIENCE, ROOT, private_database
 from statements import has_statements, read_statements
 
-from scenario import Scenario
-
 FOLDER = Path(__file__).parent / "releases"
-TRIAL = os.environ["GAIA_TEST_BINARY"] + "-trial"
+THIS = os.environ["GAIA_TEST_BINARY"]
+TRIAL = THIS + "-trial"
 # The server of the tests can lack this extension.
 NEED_PGVECTOR = {"searchPgvector"}
+TABLES = """
+    select relnamespace::regnamespace::text || '.' || relname from pg_class
+    where relkind in ('r', 'p') and not relispartition
+        and relnamespace in (select to_regnamespace(namespace) from gaia.migration)
+    order by 1"""
 
 
 def pg_dump(url: str, *options: str) -> str:
@@ -34,6 +41,42 @@ def psql(url: str, script: str) -> None:
     subprocess.run(
         ["psql", "-Xq1", "-v", "ON_ERROR_STOP=1", "-f-", url], input=script.encode(), stdout=subprocess.DEVNULL, check=True
     )
+
+
+def migrate(program: str, url: str, *options: str, **settings: str) -> None:
+    subprocess.run([program, "migrate", *options], env={"GAIA_DATABASE_URL": url} | settings, check=True, timeout=PATIENCE)
+
+
+def catalog(url: str) -> list[str]:
+    """The definitions in a database, without comments and without the partitions for days."""
+    options = ("--schema-only", "--exclude-table=usability.event_[0-9]*")
+    # A restore changes how PostgreSQL prints some expressions, so we compare only restored definitions.
+    with private_database() as copy:
+        psql(copy, pg_dump(url, *options))
+        lines = [line.strip() for line in pg_dump(copy, *options).splitlines()]
+    return [line for line in lines if line and not line.startswith("--")]
+
+
+def rows(url: str) -> dict[str, list[dict[str, Any]]]:
+    """The rows of each of the fleet's tables."""
+    with psycopg.connect(url) as connection:
+        return {
+            table: [row for (row,) in connection.execute(f"select to_jsonb(whole) from {table} whole".encode())]
+            for (table,) in connection.execute(TABLES).fetchall()
+        }
+
+
+def lost_values(before: dict[str, list[dict[str, Any]]], after: dict[str, list[dict[str, Any]]]) -> set[str]:
+    """Each TABLE.COLUMN in which a row differs from the most similar row afterwards."""
+    lost = set()
+    for table, old_rows in before.items():
+        for old in old_rows:
+            changes = ([name for name in old if new.get(name, ...) != old[name]] for new in after.get(table) or [{}])
+            # Of two rows with as many changes, the one with the same name is the more similar.
+            lost |= {f"{table}.{name}" for name in min(changes, key=lambda names: (len(names), "name" in names))}
+        if len(after.get(table, [])) < len(old_rows):
+            lost.add(table)
+    return lost
 
 
 def statements() -> list[str]:
@@ -71,51 +114,32 @@ def current_columns(url: str) -> dict[str, list[str]]:
 
 def anonymous(dump: str) -> str:
     """Replaces this machine's name and paths in the rows. Workers and tracebacks have them."""
-    paths = "|".join(re.escape(path) for path in (str(ROOT), sys.prefix, sys.base_prefix))
+    places = (ROOT, Path(gaia_fleet.__file__).parents[1], sys.prefix, sys.base_prefix)
+    paths = "|".join([*(re.escape(str(place)) for place in places), rf"{tempfile.gettempdir()}/[\w/.-]*"])
     name = re.compile(rf"{paths}|\b{re.escape(socket.gethostname())}\b")
     return re.sub(r"(?ms)(?<= FROM stdin;\n).*?^\\\.$", lambda rows: name.sub("somewhere", rows[0]), dump)
 
 
-def make_dump(folder: Path) -> None:
-    with private_servers(folder) as servers:
-        version = servers.gaia("--version").strip()
-        # `Servers` adds a token of this name again when a test restores the dump.
-        servers.gaia("token", "remove", "python")
-        scenario = Scenario(servers, folder / "scenario", servers.gaia("token", "add", "old", "--grant=*").strip())
-        try:
-            scenario.begin()
-            ((now,),) = scenario.sql("select now()::text")
-            dump = anonymous(pg_dump(servers.database_url))
-            # The same fleet goes on, which shows how the jobs would have ended without an upgrade.
-            outcome = scenario.finish()
-        finally:
-            scenario.processes.kill()
-        known = current_columns(servers.database_url)
-    facts = {"dumped_at": now, "token": scenario.token, "outcome": outcome, "statements": known}
-    FOLDER.mkdir(exist_ok=True)
-    for suffix, text in (("sql", dump), ("json", json.dumps(facts, indent=1))):
-        (FOLDER / f"{version}.{suffix}.gz").write_bytes(gzip.compress(text.encode(), mtime=0))
-    print(json.dumps(outcome, indent=1), f"Wrote the dump of {version} to {FOLDER}.", sep="\n")
+class Dump:
+    """A database in the folder `releases`: NAME.sql.gz, and in NAME.json.gz what the program that wrote it did with it."""
 
+    def __init__(self, name: str, folder: Path = FOLDER) -> None:
+        self.name, self.folder = name, folder
 
-class Release:
-    def __init__(self, version: str) -> None:
-        self.version = version
-        self.facts: dict[str, Any] = json.loads(gzip.decompress((FOLDER / f"{version}.json.gz").read_bytes()))
+    @cached_property
+    def facts(self) -> dict[str, Any]:
+        return dict(json.loads(gzip.decompress((self.folder / f"{self.name}.json.gz").read_bytes())))
 
-    @staticmethod
-    def versions() -> list[str]:
-        names = [file.name.removesuffix(".sql.gz") for file in FOLDER.glob("*.sql.gz")]
-        assert names, "there is no dump; make it with Tests/Upgrade/test --dump"
-        return sorted(names, key=Release.numbers)
+    def write(self, suffix: str, text: str) -> None:
+        with (self.folder / f"{self.name}.{suffix}.gz").open("xb") as file:
+            file.write(gzip.compress(text.encode(), mtime=0))
 
-    @staticmethod
-    def numbers(version: str) -> list[int]:
-        return [int(number) for number in version.partition("-")[0].split(".")]
+    def load(self, url: str) -> None:
+        psql(url, gzip.decompress((self.folder / f"{self.name}.sql.gz").read_bytes()).decode())
 
-    def restore(self, url: str) -> None:
-        """Makes the database look as if that release had used it until now."""
-        psql(url, gzip.decompress((FOLDER / f"{self.version}.sql.gz").read_bytes()).decode())
+    def restore(self, url: str, ahead: timedelta = timedelta()) -> timedelta:
+        """Makes the database look as if its program had used it until now, or until `ahead` later. Returns that shift."""
+        self.load(url)
         with psycopg.connect(url) as connection:
             connection.execute("set local session_replication_role = replica")
             # Otherwise the fleet notices a restore. All tokens then jump, which would hide a token that has fallen.
@@ -123,16 +147,25 @@ class Release:
             # We move all times by the age of the dump, or retention would delete its jobs. Times in keys stay, as in the history.
             times = """
                 select format('update %s set %s', attrelid::regclass,
-                    string_agg(format('%I = %1$I + (now() - $1)', attname), ', '))
+                    string_agg(format('%I = %1$I + $1', attname), ', '))
                 from pg_attribute join pg_class on pg_class.oid = attrelid
                 where atttypid = 'timestamptz'::regtype and relkind = 'r' and attgenerated = ''
                     and relnamespace in (select to_regnamespace(namespace) from gaia.migration)
                     and not exists (select from pg_index where indrelid = attrelid and indisunique and attnum = any (indkey))
                 group by attrelid"""
+            ((shift,),) = connection.execute("select now() + %s - %s::timestamptz", [ahead, self.facts["dumped_at"]]).fetchall()
             for (update,) in connection.execute(times).fetchall():
-                psycopg.RawCursor(connection).execute(update, [self.facts["dumped_at"]])
+                psycopg.RawCursor(connection).execute(update, [shift])
+        return shift
 
 
-if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as temporary:
-        make_dump(Path(temporary))
+def numbers(version: str) -> list[int]:
+    return [int(number) for number in version.partition("-")[0].split(".")]
+
+
+#: The database of each release, with rows in every table.
+LEDGERS = {path.parent.name: Dump(f"{path.parent.name}/ledger") for path in sorted(FOLDER.glob("*/ledger.sql.gz"))}
+#: The database of a development build that calls itself 0.1.0, but has other tables.
+PRERELEASE = Dump("prerelease-cd6d4786")
+#: Both have only the jobs of scenario.py.
+SMALL_DUMPS = [PRERELEASE, Dump("0.1.0")]

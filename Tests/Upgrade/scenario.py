@@ -53,6 +53,8 @@ def claim(send: Callable[..., Any]) -> Any:
 
 
 class Scenario:
+    handlers = "shop:fleet"
+
     def __init__(self, servers: Servers, folder: Path, token: str) -> None:
         self.servers, self.gaia, self.token = servers, servers.gaia, token
         self.fleet = Fleet(servers.url, token)
@@ -73,21 +75,21 @@ class Scenario:
 
     def python_worker(self, **settings: str) -> Process:
         settings |= {"GAIA_URL": self.servers.url, "GAIA_TOKEN": self.token, "EFFECTS": str(self.effects)}
-        command = [sys.executable, "-B", "-m", "gaia_fleet", "worker", "shop:fleet"]
+        command = [sys.executable, "-B", "-m", "gaia_fleet", "worker", self.handlers, "--processes=1", "--release=r1"]
         process = self.processes.start(command, self.servers.plain | settings, Path(__file__).parent)
         until(lambda: " is worker " in self.processes.log(process))
         return process
 
-    def swift_worker(self) -> Process:
-        return self.processes.start([self.servers.program, "worker"], self.servers.environment)
+    def swift_worker(self, **settings: str) -> Process:
+        return self.processes.start([self.servers.program, "worker"], self.servers.environment | settings)
 
     def take_lock(self, name: str) -> int | None:
         token: int | None = self.sql("select gaia.lock_try(%s, 'a service', interval '1 day')", name)[0][0]
         return token
 
-    def session(self, name: str) -> Callable[..., Any]:
+    def session(self, name: str, **profile: Any) -> Callable[..., Any]:
         """Registers a coding session. Returns a function that sends its requests."""
-        me = self.http("POST", "/v1/workers", {"name": name, "host": "somewhere", "subsystems": ["session"]})
+        me = self.http("POST", "/v1/workers", {"name": name, "host": "somewhere", "subsystems": ["session"]} | profile)
         return lambda verb, **body: self.http("POST", f"/v1/workers/{me['worker']}/{verb}", {"epoch": me["epoch"], **body})
 
     def begin(self) -> None:
@@ -223,7 +225,7 @@ class Scenario:
         jobs = (
             "select subsystem || '/' || key, json_build_array(state, attempt, output, jsonb_path_query_array(errors, '$.code'))"
         )
-        ends = self.sql(f"{jobs} from gaia.job where type not like 'usability.%' or key = 'events'")
+        ends = self.sql(f"{jobs} from gaia.job where type not like 'usability.%' and type <> 'memory.embed.v1' or key = 'events'")
         return {
             "jobs": {timeless(name): end for name, end in ends},
             "effects": [timeless(line) for line in effects],
@@ -241,7 +243,7 @@ class Scenario:
         self.gaia("limit", "open", "mail")
         ((cancel,),) = self.sql("select id from gaia.bulk_action")
         self.gaia("bulk", "start", cancel, "--wait")
-        ((child,),) = self.sql("select key from gaia.job where is_child")
+        ((child,),) = self.sql("select key from gaia.job where is_child and subsystem = 'shop'")
         for key in ("signal", "group-1", child):
             self.fleet.handle(f"shop/{key}").signal("approved", "after the dump")
         for key in ("delayed", "retrying", "sleeping", "early-signal"):

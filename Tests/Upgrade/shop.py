@@ -18,14 +18,18 @@ async def effect(job: Job, name: str) -> str:
     return name
 
 
+def is_before_the_dump() -> bool:
+    return "BEFORE_THE_DUMP" in os.environ
+
+
 async def hang_before_the_dump() -> None:
-    if "BEFORE_THE_DUMP" in os.environ:
+    if is_before_the_dump():
         await asyncio.Event().wait()
 
 
 @fleet.job("shop.plain.v1")
 async def plain(job: Job, **params: Any) -> str:
-    if "fail" in params and "BEFORE_THE_DUMP" in os.environ:
+    if "fail" in params and is_before_the_dump():
         raise Failure("it fails until the dump", kind=params["fail"])
     return await effect(job, "run")
 

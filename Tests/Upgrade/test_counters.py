@@ -12,9 +12,8 @@ import psycopg
 import pytest
 from rig import PATIENCE, ROOT, Processes, Servers, free_port, private_database, private_urls, until
 
-from release import Release, psql
+from release import SMALL_DUMPS, THIS, migrate, psql
 from scenario import Scenario
-from test_dumps import THIS, migrate
 
 OLD_PROGRAMS = max(Path("/usr/lib/postgresql").glob("*/bin"))
 # `./gaia test --long` installs a newer major version if it can.
@@ -136,6 +135,6 @@ def test_all_jobs_end_as_they_would_have_after_a_major_upgrade(tmp_path: Path) -
         for key in range(7):
             servers.gaia("job", "cancel", f"line/line-{key}")
 
-        outcome, expected = scenario.finish(), Release(Release.versions()[-1]).facts["outcome"]
+        outcome, expected = scenario.finish(), SMALL_DUMPS[-1].facts["outcome"]
         outcome["jobs"] = {name: result for name, result in outcome["jobs"].items() if not name.startswith("line/")}
         assert outcome == expected

@@ -14,8 +14,7 @@ import psycopg
 import pytest
 from rig import PATIENCE, private_database, until
 
-from release import TRIAL, psql
-from test_dumps import THIS, migrate
+from release import THIS, TRIAL, migrate, psql
 
 ROLES = Path(__file__).parents[2] / "configs/postgresql/roles.sql"
 WAITS = "select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'"

@@ -10,8 +10,7 @@ import psycopg
 import pytest
 from rig import private_database
 
-from release import psql
-from test_dumps import THIS
+from release import THIS, psql
 from test_locks import exists, roles, succeed
 
 Connection = psycopg.Connection[tuple[Any, ...]]

@@ -36,7 +36,7 @@ jobs:
   step.invalid: [permanent, "A step breaks a rule, such as a limit, the form of its name, or a wait outside of `all` and `first`. Change the handler."]
   step.repeated: [permanent, An attempt used the name of a step twice. Give each step its own name.]
   step.skipped: [unsafe, "The handler came to a new step, and had skipped a guarded one. Declare what the deploy has changed and retry the job, or, only if the step is gone and has no new name, resolve it as skipped."]
-  step.undecodable: [unsafe, "A recorded result does not fit its type, so the job waits. Accept that form and retry, or repeat the step if that does no harm, which drops a signal. A step or a call can also be resolved with a valid output."]
+  step.undecodable: [unsafe, "A recorded result does not fit its type, so the job waits. If the step has an unknown kind or state, upgrade and retry. Otherwise accept that form and retry, or repeat the step if that does no harm, which drops a signal. A step or a call can also be resolved with a valid output."]
   step.unstorable: [permanent, "A step is done, but its result was not stored, for the same reasons as with `output.unstorable`. A handler can catch the error. Resolve the step with an output, or repeat it if that does no harm."]
   task.invalid: [permanent, The payload is not a valid task for a session.]
   timeout: [transient, "The attempt took longer than the type allows, or a pull worker reported no progress for that long."]
