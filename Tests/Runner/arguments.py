@@ -4,7 +4,7 @@ import sys
 from dataclasses import dataclass, replace
 
 from console import fail
-from parts import PYTEST, Part, all_parts, selected_part
+from parts import PYTEST, Part, all_parts, own_part, selected_part
 
 
 @dataclass(frozen=True)
@@ -56,12 +56,14 @@ def parse(arguments: list[str]) -> Choice:
             if pattern is None:
                 fail(f"{argument} needs a regular expression, such as FleetStoreTests.LeaseTests.")
             selection += [argument, pattern]
+        elif argument == "--run":
+            return Choice([own_part(list(rest) or fail("--run needs a command."))], is_long, [])
         elif argument == "-k":
             for_pytest = [argument, next(rest, None) or fail("-k needs a word of the names of Python tests.")]
         elif argument in known:
             names.append(argument)
         else:
-            fail(f"'{argument}' is neither --long, --filter, --skip or -k, nor one of these parts: {' '.join(known)}.")
+            fail(f"'{argument}' is neither --long, --filter, --skip, -k or --run, nor one of these parts: {' '.join(known)}.")
 
     if for_pytest and not names:
         fail("-k needs a part, as in: ./gaia test python -k pool")

@@ -104,6 +104,11 @@ def selected_part(selection: list[str]) -> Part:
     return Part("selected", [swift_tests(12, *selection)], targets.with_programs(targets.selected_by(filters)), shows_log=True)
 
 
+def own_part(command: list[str]) -> Part:
+    """Runs a command that needs the programs and the servers of the tests."""
+    return Part("run", [Command(command)], ["gaia", "gaia-lab", *LIBRARIES], shows_log=True)
+
+
 def examples() -> list[Command]:
     """Builds and tests the examples of the Swift guides as packages that depend on this one."""
     return [

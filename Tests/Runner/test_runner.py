@@ -56,7 +56,7 @@ def test_only_long_runs_that_use_pgvector_install_it() -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["lint api"], "'lint api' is neither --long, --filter, --skip or -k, nor one of these parts: lint "),
+        (["lint api"], "'lint api' is neither --long, --filter, --skip, -k or --run, nor one of these parts: lint "),
         (["--skip"], "--skip needs a regular expression"),
         (["lint", "--filter", "A"], "--filter and --skip choose among all Swift tests"),
     ],
