@@ -45,7 +45,7 @@ def test_a_sender_and_a_worker_use_steps_signals_failures_and_results(package, r
     sender = [sys.executable, "bookshop.py", package / "gaia_fleet/__init__.py"]
     subprocess.run(sender, env=environment, cwd=rig.folder, check=True, timeout=3 * PATIENCE)
     lines = [line["text"] for line in json.loads(rig.gaia("job", "logs", "books/crash", "--json"))]
-    assert [line for line in lines if line.startswith("attempt")] == ["attempt 1 for acme", "attempt 2 for acme"]
+    assert [line for line in lines if line.endswith(" for acme")] == ["attempt 1 for acme", "attempt 2 for acme"]
     worker.terminate()
     assert worker.wait(PATIENCE) == 0
 

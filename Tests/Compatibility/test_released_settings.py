@@ -31,10 +31,9 @@ def refusal(text, folder):
 def settings_files(release):
     defaults = (release / "configs/gaia.yaml").read_text()
     yield "configs/gaia.yaml", defaults
-    yield (
-        "the examples in configs/gaia.yaml",
-        re.sub(r"(?m)^( +)# ([a-z_]+: )", r"\1\2", defaults).replace("[one, another]", "[]"),
-    )
+    # A JWT's secret and the file with it exclude each other.
+    examples = re.sub(r"(?m)^( +)# (?!(?:previous_)?secret: )([a-z_]+: )", r"\1\2", defaults)
+    yield "the examples in configs/gaia.yaml", examples.replace("[one, another]", "[]")
     yield from ((file.name, file.read_text()) for file in (release / "docs/examples").rglob("*.yaml"))
     for page, _ in guides(release):
         for block in blocks(release / page, "yaml") if page not in OTHER_PROGRAMS else []:
