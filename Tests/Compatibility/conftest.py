@@ -4,8 +4,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from releases import RELEASES
 from rig import ROOT
+
+from releases import RELEASES
 
 sys.path += [str(ROOT / "docs/tools"), str(ROOT / "clients/python/tests")]
 

@@ -15,12 +15,13 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
+from rig import ROOT, private_servers
+from test_libraries import PLUMBING
+
 import history
 import interfaces
 import json_outputs
 from releases import RELEASED, guides
-from rig import ROOT, private_servers
-from test_libraries import PLUMBING
 
 COPIED = ["docs/examples", "docs/tools/prelude", "clients/python/src", "clients/python/pyproject.toml"]
 COPIED += ["configs/gaia.yaml", "configs/helm/values.yaml", "configs/postgresql/roles.sql"]

@@ -9,10 +9,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import swift_names
 import urllib3
 import yaml
 from rig import PATIENCE, Servers
+
+import swift_names
 
 FROM_SOURCES = """
 import codes, json, metrics, program

@@ -4,12 +4,13 @@ import functools
 import json
 import shutil
 
-import interfaces
 import pytest
+from rig import ROOT
+
+import interfaces
 import swift_names
 from comparing import FILES, compare
 from releases import RELEASED
-from rig import ROOT
 
 GONE = object()
 JOB = ["components", "schemas", "Job"]

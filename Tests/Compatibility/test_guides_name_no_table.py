@@ -3,8 +3,9 @@
 import re
 
 import pytest
-from releases import RELEASED, guides
 from rig import ROOT
+
+from releases import RELEASED, guides
 
 NAME = r"(?:gaia|usability)\.\w+"
 STABLE = set(re.findall(rf"`({NAME})`", (ROOT / "docs/reference/sql.md").read_text()))

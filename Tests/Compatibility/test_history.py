@@ -4,10 +4,11 @@ import os
 import re
 import warnings
 
-import history
 import pytest
-from history import DATA, PROGRAMS, git
 from rig import ROOT
+
+import history
+from history import DATA, PROGRAMS, git
 
 SAMPLE, LATER_SAMPLE, PROGRAM = f"{DATA}0.1.0/dump.sql", f"{DATA}0.1.0/cursor.txt", f"{PROGRAMS}0.1.0/send.py"
 

@@ -2,11 +2,12 @@
 
 import json
 
+import pytest
+from rig import ROOT
+
 import interfaces
 import json_outputs
-import pytest
 from comparing import FILES, compare
-from rig import ROOT
 
 ADVICE = "Keep these, or list the break as docs/development.md says:"
 

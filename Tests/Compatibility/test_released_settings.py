@@ -7,10 +7,11 @@ import subprocess
 import pytest
 import test_chart
 import yaml
-from releases import blocks, guides
 from rig import PATIENCE
 from test_chart import helm  # noqa: F401
 from wire import JWT_SECRET
+
+from releases import blocks, guides
 
 # Their blocks are for Helm and for Alertmanager.
 OTHER_PROGRAMS = {"docs/how-to/kubernetes.md", "docs/how-to/monitoring.md"}

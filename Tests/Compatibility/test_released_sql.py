@@ -9,9 +9,10 @@ from datetime import UTC, datetime
 from urllib.parse import urlsplit
 
 import pytest
-from releases import RELEASES, blocks, guides
 from rig import PATIENCE, ROOT, Rig, ended, private_servers, record, until
 from wire import Client, Worker
+
+from releases import RELEASES, blocks, guides
 
 # The pages whose SQL the tests below run. The others have none, or only statements of PostgreSQL itself.
 PAGES = {

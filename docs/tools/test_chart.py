@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 import yaml
-from program import ROOT
 from rig import PATIENCE
+
+from program import ROOT
 
 CHART = ROOT / "configs/helm"
 SERVERS = {"database": {"url": "postgres://gaia@db:5432/gaia"}, "amqp": {"url": "amqp://gaia@a:5672,b:5672/"}}

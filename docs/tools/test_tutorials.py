@@ -10,8 +10,9 @@ import time
 from pathlib import Path
 
 import pytest
-from git_url import BUILD_PATIENCE, publish
 from rig import PATIENCE, ROOT, Process, Rig, free_port, until
+
+from git_url import BUILD_PATIENCE, publish
 
 # A block of code, with the last line of the text before it.
 BLOCK = re.compile(r"^([^\n]*)\n\n```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
