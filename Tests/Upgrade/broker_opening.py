@@ -14,9 +14,10 @@ from typing import Any
 
 import psycopg
 import urllib3
-from broker_rig import Host, Message, keys, manage, order, private_host
 from rig import PATIENCE, Processes, Servers, until
 from wire import Client, Worker
+
+from broker_rig import Host, Message, keys, manage, order, private_host
 
 #: A subsystem of pull workers. It has the mode `fair`, which groups and priorities need.
 PULLED = "shop"

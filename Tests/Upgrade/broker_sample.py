@@ -17,10 +17,11 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from broker_opening import CURABLE, PULLED, SIGNALLED, open_sample
-from broker_rig import Host, Message, keys, manage, message, private_host
 from rig import Process, Processes, Servers, until
 from wire import Client
+
+from broker_opening import CURABLE, PULLED, SIGNALLED, open_sample
+from broker_rig import Host, Message, keys, manage, message, private_host
 
 NOOP, SHIP, QUEUE = "gaia.noop.v1", f"{PULLED}.ship.v1", "gaia.jobs.gaia"
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"

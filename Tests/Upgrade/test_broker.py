@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
 from broker_opening import open_sample
 from broker_rig import order
 

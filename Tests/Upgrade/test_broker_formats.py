@@ -3,10 +3,11 @@
 import json
 
 import pytest
-from broker_opening import live_events
-from broker_rig import keys, message, private_host
 from rig import Processes, Servers, until
 from wire import Client
+
+from broker_opening import live_events
+from broker_rig import keys, message, private_host
 
 NOOP = "gaia.noop.v1"
 

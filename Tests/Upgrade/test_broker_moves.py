@@ -15,10 +15,11 @@ from urllib.parse import urlsplit
 
 import pika
 import pytest
-from broker_cutter import Cutter
-from broker_rig import keys, manage, message, private_host
 from rig import PATIENCE, Processes, Servers, free_port, until
 from wire import Client, Worker
+
+from broker_cutter import Cutter
+from broker_rig import keys, manage, message, private_host
 
 NOOP, JOBS, ORDERED = "gaia.noop.v1", "gaia.jobs.gaia", "gaia.ordered"
 QUORUM = {"x-queue-type": "quorum"}
