@@ -487,12 +487,18 @@ components:
     TraceHeaders:
       type: object
       properties:
+        x-gaia-format:
+          type: [integer, string]
+          description: The version of the message's format. The default is 1. A message with another is dead-lettered as `unknown-format`.
         traceparent: {type: string, description: 'W3C trace context. It is passed on to spans, results and events.'}
         timestamp_in_ms: {type: integer, description: 'When the message was published, in milliseconds since 1970.'}
     RequestHeaders:
       type: object
       description: A delay or an expiry applies to each job of the request.
       properties:
+        x-gaia-format:
+          type: [integer, string]
+          description: The version of the message's format. The default is 1. A message with another is dead-lettered as `unknown-format`.
         traceparent: {type: string, description: 'W3C trace context. It is passed on to spans, results and events.'}
         timestamp_in_ms: {type: integer, description: 'When the message was published, in milliseconds since 1970.'}
         x-gaia-delay-ms: {type: integer, minimum: 0, maximum: 315360000000, description: The delay before the job runs.}
@@ -508,6 +514,9 @@ components:
         x-gaia-debounce-ms: [x-gaia-group]
         x-gaia-debounce-max-ms: [x-gaia-debounce-ms]
       properties:
+        x-gaia-format:
+          type: [integer, string]
+          description: The version of the message's format. The default is 1. A message with another is dead-lettered as `unknown-format`.
         traceparent: {type: string, description: 'W3C trace context. It is passed on to spans, results and events.'}
         timestamp_in_ms: {type: integer, description: 'When the message was published, in milliseconds since 1970.'}
         x-gaia-delay-ms: {type: integer, minimum: 0, maximum: 315360000000, description: The delay before the job runs.}
@@ -551,6 +560,7 @@ components:
       type: object
       additionalProperties: true
       properties:
+        x-gaia-format: {description: 'The version of the format, if it is not 1. Such a dead letter is shown, and not retried.'}
         x-gaia-reason: {$ref: '#/components/schemas/RejectionReason'}
         x-gaia-error: {type: string, description: What is wrong and what to do.}
         x-gaia-queue: {type: string, description: The queue that it came from.}
@@ -743,7 +753,8 @@ components:
     Priority: {description: Jobs with a higher priority start first. Any value but 0 needs a subsystem in the mode `fair`., maximum: 100,
       minimum: -100, type: integer}
     RejectionReason:
-      enum: [too-large, malformed, unknown-type, missing-key, invalid-json, invalid-parameters, crashes-workers, conflict, unroutable]
+      enum: [too-large, malformed, unknown-type, missing-key, invalid-json, invalid-parameters, crashes-workers, conflict, unroutable,
+        unknown-format]
     Schedule:
       additionalProperties: false
       dependencies:
