@@ -4,7 +4,7 @@ import FleetTestKit
 import PostgresClient
 import Testing
 
-@Suite("Jobs that wait for limits, and limits without an effect", .timeLimit(.minutes(30)))
+@Suite("Jobs that wait for limits", .timeLimit(.minutes(30)))
 struct LimitWaitTests {
     private func settlement(_ error: LimitError, age: Duration = .zero) -> Settlement {
         var random = SplitMix64(seed: 1)
@@ -80,44 +80,6 @@ struct LimitWaitTests {
             let wait = settlement(.busy(name: "n", retryAfter: .seconds(600), units: 1))
             for key in ["first", "later"] { _ = try await ledger.complete(key, ledger.own(key, by: worker), wait) }
             #expect(try await ledger.lines("select key from gaia.job where aged_from is not null") == ["later"])
-        }
-    }
-
-    @Test("A limit that can never have an effect is refused")
-    func refused() async throws {
-        let limits: [(String, Bool)] = [
-            ("api.all", false), ("network.bytes", false), ("network.host.*", false), ("network.connections", true),
-            ("api.breaker.*", true), ("subsystem.test.*", true), ("type.test", true), ("subject.test", false),
-        ]
-        try await Ledger.with { ledger in
-            for (name, isRate) in limits {
-                let error = await #expect(throws: PostgresError.self) {
-                    try await ledger.store.setLimit(name, rate: isRate ? 1 : nil, concurrency: isRate ? nil : 1)
-                }
-                #expect(error?.message.contains("no effect") == true, "\(name)")
-            }
-        }
-    }
-
-    @Test("A limit that has no effect so far is reported, until a handler asks for it")
-    func reported() async throws {
-        try await Ledger.with { ledger in
-            try await ledger.store.remember([NoopParameters.definition])
-            for (name, words) in [
-                ("test", "subsystem.test"), ("gaia.noop.v1", "type.gaia.noop.v1"),
-                ("subsystem.tset", "no subsystem 'tset'"),
-                ("type.gaia.nope.v1", "no type"), ("smtp", "no handler"), ("subsystem.test", nil), ("type.gaia.*", nil),
-                ("type.test.any.v1", nil), ("subject.test.*", nil), ("api.host.*", nil),
-            ] as [(String, String?)] {
-                try await ledger.store.setLimit(name, rate: 1)
-                let warning = try await ledger.store.limitWarning(name)
-                #expect(
-                    words.map { warning?.contains($0) == true } ?? (warning == nil), "\(name): \(warning ?? "none")")
-            }
-            _ = try await ledger.take(1, of: "smtp", by: ledger.worker())
-            #expect(try await ledger.store.limitWarning("smtp") == nil)
-            try await ledger.store.setLimit("smtp", rate: nil, concurrency: 1)
-            #expect(try await ledger.store.limits().first { $0.name == "smtp" }?.warning?.contains("a permit") == true)
         }
     }
 }

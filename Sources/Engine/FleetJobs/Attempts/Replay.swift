@@ -227,9 +227,8 @@ extension AttemptSteps {
     func runHandler(hasMiddleware: Bool, context: JobContext, _ handler: () async throws -> String) async throws
         -> String
     {
-        // If we cannot read the record, the handler must not get the chance to catch that error.
-        let record = try await record()
         guard undoReason != nil else { return try await watchingChildren(hasMiddleware: hasMiddleware, handler) }
+        let record = try await record()
         let outstanding = Set(record.steps { name, _ in record.hasOutstandingUndo(name) }.keys)
         update { ($0.missedUndos, $0.undos) = (outstanding, []) }
         do {
