@@ -225,6 +225,7 @@ def test_a_killed_move_is_reported_and_finishes(shared_host, tmp_path):
             report = host.run("doctor", "--json", status=None, GAIA_DATABASE_URL=host.database_url, **settings)
             findings = json.JSONDecoder().raw_decode(report)[0]["findings"]
             assert [one["code"] for one in findings if ORDERED in one["place"]].count("move-unfinished") == 1
+            assert "is unfinished" in host.run("status", status=None, GAIA_DATABASE_URL=host.database_url, **settings)
 
     assert check_interruption(host, tmp_path, ORDERED, at_step(1, DELETE_QUEUE), meanwhile=look)
 

@@ -92,6 +92,11 @@ extension Rules {
                     summary: .init("# subscribers of gaia.events take no messages", queue.name))
             }
         }
+        if broker.hasUnfinishedMove {
+            add(
+                .warning, "The move of a queue is unfinished, so its messages wait elsewhere.",
+                "if gaia topology apply has ended, run it again", command: "gaia topology apply", link: .checks)
+        }
         guard let wiring = broker.wiring else { return }
         var missing = FleetBroker.topology(subsystems: []).exchanges.map(\.name).filter {
             !wiring.exchanges.contains($0)
@@ -106,11 +111,6 @@ extension Rules {
                 .bad, "The broker lacks \(Format.list(missing)).", "apply the topology", command: "gaia topology apply",
                 isFix: true,
                 link: .checks)
-        }
-        if wiring.exchanges.contains(QueueMove.mark) {
-            add(
-                .warning, "The move of a queue is unfinished, so its messages wait elsewhere.",
-                "if gaia topology apply has ended, run it again", command: "gaia topology apply", link: .checks)
         }
         if let fault = wiring.consumersFault {
             add(

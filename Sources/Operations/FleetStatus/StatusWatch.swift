@@ -208,9 +208,12 @@ package final class StatusWatch: Sendable {
         let names: [String] =
             subsystems.sorted().map(FleetBroker.jobsQueue)
             + [FleetBroker.enqueueQueue, FleetBroker.orderedQueue, FleetBroker.deadQueue, FleetBroker.unroutableQueue]
+        func wasMissing(_ name: String) -> Bool {
+            missing[name].map { ContinuousClock.now - $0 < Self.missingInterval } ?? false
+        }
         var queues: [BrokerSnapshot.Queue] = []
         for name in names {
-            let isKnownMissing = missing[name].map { ContinuousClock.now - $0 < Self.missingInterval } ?? false
+            let isKnownMissing = wasMissing(name)
             let status = isKnownMissing ? nil : try await session.queueStatus(name)
             if !isKnownMissing { state.withLock { $0.missing[name] = status == nil ? .now : nil } }
             queues.append(
@@ -220,6 +223,11 @@ package final class StatusWatch: Sendable {
         }
         var broker = BrokerSnapshot(queues: queues, alarms: stats.alarms, managementFault: stats.managementFault)
         (broker.traits, broker.wiring) = (stats.queues, stats.wiring)
+        if !wasMissing(QueueMove.mark) {
+            let isMoving = try await session.hasExchange(QueueMove.mark)
+            state.withLock { $0.missing[QueueMove.mark] = isMoving ? nil : .now }
+            broker.hasUnfinishedMove = isMoving
+        }
         update { $0.snapshot.broker.saw(broker, at: now) }
     }
 }

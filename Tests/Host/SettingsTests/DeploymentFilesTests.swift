@@ -117,6 +117,7 @@ struct DeploymentFilesTests {
         let others = [
             "worker.slots", "limits.memory_bytes", "usability.alert_threshold", "usability.answer_alert",
             "usability.take_snapshots", "usability.learner_state", "usability.choose_lane", "limits.file_bytes",
+            "usability.add_partitions",
         ]
         for search in searches {
             let found = try await Self.verdict(

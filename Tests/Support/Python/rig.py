@@ -30,7 +30,8 @@ def until(condition: Callable[[], T | None]) -> T:
     begin = time.monotonic()
     while not (value := condition()):
         waited = time.monotonic() - begin
-        assert waited < PATIENCE, "the condition never became true"
+        if waited >= PATIENCE:
+            raise AssertionError("the condition never became true")
         # Questions cost processor time, which the awaited work needs too.
         time.sleep(min(0.02 + waited / 10, 0.25))
     return value
