@@ -22,9 +22,14 @@ COMMANDS = [
 PATHS = ["/memories?user=mina", "/v1/failures"]
 # These depend on the moment, or are texts for people, which a release can improve.
 UNSTABLE = re.compile(
-    r".*_(at|ms|s|seconds|until|today)|at|age|since|until|next|advice|remed(y|ies)|summary|explanation|warnings?|detail"
+    r".*_(at|ms|s|seconds|until|today)|at|age|since|until|next|advice|remed(y|ies)|summary|explanation|warnings?|detail|trend"
 )
 MOMENT = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d")
+
+
+def stable(answers: dict[str, Any]) -> dict[str, Any]:
+    """The sample of 0.1.0 has the failures of each of the last 24 hours, which depend on the hour of the test."""
+    return {place: value for place, value in answers.items() if ".trend." not in place}
 
 
 def leaves(value: Any, path: str) -> Iterator[tuple[str, Any]]:

@@ -115,6 +115,8 @@ def open_sample(sample: Path, scratch: Path) -> dict[str, Any]:
         host.gaia("migrate")
         host.gaia("topology", "apply")
         host.gaia("subsystem", "add", PULLED, "--pull")
+        for queue in "results", "replies":
+            assert host.take(queue) == queues[queue] != [], f"the upgrade has changed what waits for a subscriber in {queue}"
         groups = show_dead_letters(host)
         notes: dict[str, Any] = {"dead letters": sorted(itertools.chain(*groups.values()), key=order)}
         notes["retried"] = retry_dead_letters(host, list(groups))

@@ -5,25 +5,18 @@ import json
 import lzma
 import os
 from collections.abc import Iterator
-from datetime import datetime, timedelta
+from datetime import timedelta
 from pathlib import Path
 
-import psycopg
 import pytest
 from rig import Processes, private_servers
 
 from files_fleet import Document, FileFleet
 from files_roots import Directory, Root, new_bucket, unpack
 from files_site import Site, running_site
-from release import psql
+from release import move_times, psql
 
 RELEASES = Path(__file__).parent / "releases"
-MOVE_TIMES = """
-    select format('update %s set %s', attrelid::regclass, string_agg(format('%I = %1$I + (now() - $1)', attname), ', '))
-    from pg_attribute join pg_class on pg_class.oid = attrelid
-    where atttypid = 'timestamptz'::regtype and relkind = 'r' and attgenerated = '' and relnamespace = 'gaia'::regnamespace
-        and not exists (select from pg_index where indrelid = attrelid and indisunique and attnum = any (indkey))
-    group by attrelid"""
 
 
 def versions() -> list[str]:
@@ -65,8 +58,4 @@ class Backup:
     def restore_ledger_as_recent(self, url: str) -> None:
         """Makes it five minutes old. Then its workers' leases have ended, and its sign-in has not expired."""
         psql(url, self.ledger)
-        restored_at = datetime.fromisoformat(self.facts["dumped_at"]) + timedelta(minutes=5)
-        with psycopg.connect(url) as connection:
-            connection.execute("set local session_replication_role = replica")
-            for (update,) in connection.execute(MOVE_TIMES).fetchall():
-                psycopg.RawCursor(connection).execute(update, [restored_at])
+        move_times(url, self.facts["dumped_at"], ahead=timedelta(minutes=-5))

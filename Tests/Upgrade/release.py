@@ -140,23 +140,29 @@ class Dump:
     def restore(self, url: str, ahead: timedelta = timedelta()) -> timedelta:
         """Makes the database look as if its program had used it until now, or until `ahead` later. Returns that shift."""
         self.load(url)
-        with psycopg.connect(url) as connection:
-            connection.execute("set local session_replication_role = replica")
-            # Otherwise the fleet notices a restore. All tokens then jump, which would hide a token that has fallen.
-            connection.execute("delete from gaia.timeline")
-            # We move all times by the age of the dump, or retention would delete its jobs. Times in keys stay, as in the history.
-            times = """
-                select format('update %s set %s', attrelid::regclass,
-                    string_agg(format('%I = %1$I + $1', attname), ', '))
-                from pg_attribute join pg_class on pg_class.oid = attrelid
-                where atttypid = 'timestamptz'::regtype and relkind = 'r' and attgenerated = ''
-                    and relnamespace in (select to_regnamespace(namespace) from gaia.migration)
-                    and not exists (select from pg_index where indrelid = attrelid and indisunique and attnum = any (indkey))
-                group by attrelid"""
-            ((shift,),) = connection.execute("select now() + %s - %s::timestamptz", [ahead, self.facts["dumped_at"]]).fetchall()
-            for (update,) in connection.execute(times).fetchall():
-                psycopg.RawCursor(connection).execute(update, [shift])
-        return shift
+        # Otherwise the fleet notices a restore. All tokens then jump, which would hide a token that has fallen.
+        psql(url, "delete from gaia.timeline")
+        return move_times(url, self.facts["dumped_at"], ahead)
+
+
+def move_times(url: str, dumped_at: str, ahead: timedelta) -> timedelta:
+    """Moves all times by the age of a dump and by `ahead`, or retention would delete its jobs. Returns that shift.
+
+    Times in keys stay, as in the history.
+    """
+    times = """
+        select format('update %s set %s', attrelid::regclass, string_agg(format('%I = %1$I + $1', attname), ', '))
+        from pg_attribute join pg_class on pg_class.oid = attrelid
+        where atttypid = 'timestamptz'::regtype and relkind = 'r' and attgenerated = ''
+            and relnamespace in (select to_regnamespace(namespace) from gaia.migration)
+            and not exists (select from pg_index where indrelid = attrelid and indisunique and attnum = any (indkey))
+        group by attrelid"""
+    with psycopg.connect(url) as connection:
+        connection.execute("set local session_replication_role = replica")
+        ((shift,),) = connection.execute("select now() + %s - %s::timestamptz", [ahead, dumped_at]).fetchall()
+        for (update,) in connection.execute(times).fetchall():
+            psycopg.RawCursor(connection).execute(update, [shift])
+    return shift
 
 
 def numbers(version: str) -> list[int]:

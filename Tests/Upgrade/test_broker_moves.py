@@ -219,6 +219,7 @@ def check_interruption(host, tmp_path, queue, cuts, kills=True, meanwhile=lambda
 
 def test_a_killed_move_is_reported_and_finishes(shared_host, tmp_path):
     host = shared_host
+    host.gaia("migrate")
 
     def look():
         for settings in {}, management():

@@ -36,7 +36,7 @@ def test_every_table_has_rows_and_the_migration_keeps_them(dump: Dump) -> None:
 
 @each_ledger
 def test_commands_and_the_api_show_what_the_release_showed(dump: Dump, tmp_path: Path) -> None:
-    found, expected = answers.read(THIS, dump, tmp_path), dump.facts["answers"]
+    found, expected = answers.read(THIS, dump, tmp_path), answers.stable(dump.facts["answers"])
     assert len(expected) > 1000
     assert {place: found.get(place, "is missing") for place in expected} == expected
 
