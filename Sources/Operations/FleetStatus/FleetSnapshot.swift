@@ -96,7 +96,7 @@ package struct BrokerSnapshot: Sendable {
     /// Nil without the management plugin.
     package var wiring: BrokerWiring?
     /// Whether `gaia topology apply` has begun to move a queue, and has not finished.
-    var hasUnfinishedMove = false
+    package var hasUnfinishedMove = false
 
     package init(queues: [Queue], alarms: [ResourceAlarm] = [], managementFault: String? = nil) {
         (self.queues, self.alarms, self.managementFault) = (queues, alarms, managementFault)

@@ -1,8 +1,9 @@
 -- Refuses the schemas that call themselves 0.1.0, but have neither the tables of that release nor those of the prerelease.
 do $$
 declare
+    -- Between two migrations of the engine, its last row has no hash.
     is_prerelease constant boolean := (
-        select functions_hash = 2849098712290211156 from gaia.migration where name = 'engine' order by id desc limit 1);
+        select functions_hash = 2849098712290211156 from gaia.migration where name = 'engine' order by id desc limit 1) is true;
     flaw text;
 begin
     -- Each table is NAME:COLUMNS:HASH. The hash is that of the names and types of its first COLUMNS columns.

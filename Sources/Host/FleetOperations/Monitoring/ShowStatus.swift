@@ -48,7 +48,10 @@ package struct ShowStatus: FleetOperation {
                 let status = try await session.queueStatus(name)
                 queues.append(.init(name: name, ready: status?.messages, consumers: status?.consumers))
             }
-            return BrokerSnapshot(queues: queues, alarm: try await session.alarm())
+            let isMoving = try await session.hasExchange(QueueMove.mark)
+            var broker = BrokerSnapshot(queues: queues, alarm: try await session.alarm())
+            broker.hasUnfinishedMove = isMoving
+            return broker
         }
         if let management = try context.settings.management(fallback: amqp) {
             let stats = await BrokerStats.read(amqp, management)
