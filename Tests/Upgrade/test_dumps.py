@@ -31,7 +31,7 @@ ADVICE = 'If you have changed a table, add a migration that makes the same chang
 
 
 @pytest.mark.parametrize("dump", [PRERELEASE, *LEDGERS.values()], ids=lambda dump: dump.name)
-@each_program
+@pytest.mark.parametrize("program", [THIS, TRIAL], ids=["this", "trial"])
 def test_a_migrated_database_equals_a_new_one(dump: Dump, program: str) -> None:
     with private_database() as old, private_database() as new:
         dump.restore(old)
