@@ -192,7 +192,7 @@ def test_each_header_and_property_reaches_the_ledger(rig: Rig, service: Service)
     headers = {f"x-gaia-{name.replace('_', '-')}": value for name, value in options.items()}
     headers |= {"x-gaia-deadline-ms": 600_000, "traceparent": TRACEPARENT, "timestamp_in_ms": 1}
     headers |= {"x-delay": 1, "x-gaia-delay-ms": 1, "x-gaia-expires-at": "2999-01-01T00:00:00Z"}
-    headers |= {"x-gaia-headers": {"tenant": "acme"}}
+    headers |= {"x-gaia-headers": {"tenant": "acme"}, "x-gaia-format": 1}
     assert headers.keys() == SCHEMAS["JobHeaders"]["properties"].keys()
     type = f"{rig.subsystem}.echo.v1"
     # A debounced job cannot be in a run.
