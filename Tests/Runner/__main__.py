@@ -30,7 +30,7 @@ from processes import ignore_signals, note_signals
 from running import run_part
 from servers import Stack, install_pgvector
 
-MINUTES_OF_SHORT_RUN = 20
+MINUTES_OF_SHORT_RUN = 30
 
 
 def provide_tools(choice: Choice, cleanup: ExitStack) -> None:
