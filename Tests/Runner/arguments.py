@@ -57,6 +57,8 @@ def parse(arguments: list[str]) -> Choice:
                 fail(f"{argument} needs a regular expression, such as FleetStoreTests.LeaseTests.")
             selection += [argument, pattern]
         elif argument == "--run":
+            if names or selection or for_pytest:
+                fail("--run runs only its command, so choose no tests with it.")
             return Choice([own_part(list(rest) or fail("--run needs a command."))], is_long, [])
         elif argument == "-k":
             for_pytest = [argument, next(rest, None) or fail("-k needs a word of the names of Python tests.")]

@@ -57,6 +57,7 @@ def test_only_long_runs_that_use_pgvector_install_it() -> None:
     ("arguments", "message"),
     [
         (["lint api"], "'lint api' is neither --long, --filter, --skip, -k or --run, nor one of these parts: lint "),
+        (["lint", "--run", "true"], "--run runs only its command"),
         (["--skip"], "--skip needs a regular expression"),
         (["lint", "--filter", "A"], "--filter and --skip choose among all Swift tests"),
     ],
