@@ -74,6 +74,16 @@ struct AppendTests {
         #expect(try text == "one\ntwo\nthree\n")
     }
 
+    @Test("The journal's lock is free when a job has ended")
+    func unlocked() async throws {
+        for key in 0..<300 {
+            _ = try await append("x", key: "\(key)")
+            let descriptor = open(fixture.at("root/\(AppendJournal.name(of: "log"))"), O_RDONLY | O_CLOEXEC)
+            defer { close(descriptor) }
+            try #require(flock(descriptor, LOCK_EX | LOCK_NB) == 0 && flock(descriptor, LOCK_UN) == 0)
+        }
+    }
+
     @Test("A writer that died before its first byte appends in its next attempt", arguments: ["", "by hand\n"])
     func notBegun(added: String) async throws {
         _ = try await append("one\n", key: "1")
