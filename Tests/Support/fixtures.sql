@@ -52,6 +52,7 @@ create or replace view fixture.timer (name, relation, time_column, named_by) as 
     ('worker renewed',        'gaia.worker',           'renewed_at',      'name'),
     ('worker gone',           'gaia.worker',           'gone_at',         'name'),
     ('leader renewed',        'gaia.leader',           'renewed_at',      'name'),
+    ('commits lost',          'gaia.timeline',         'lost_since',      'id'),
     ('timeline noticed',      'gaia.timeline',         'noticed_at',      'id'),
     ('subsystem removal',     'gaia.subsystem',        'removing_until',  'name'),
     ('next tick',             'gaia.cron',             'next_at',         'name'),

@@ -176,7 +176,7 @@ actor BucketDraft: Draft {
 
     func commit(_ placement: AtomicFile.Placement) async throws {
         var metadata = [BucketFile.writeName: content.attempt, BucketFile.timeName: "\(nanosecondsNow())"]
-        metadata[BucketFile.markName] = options.mark?.digits
+        metadata[BucketFile.markName] = options.mark?.text
         switch options.access {
         case .within(let mode) where mode & 0o100 != 0: metadata[BucketFile.executableName] = "true"
         case .moved(let source), .copy(let source):

@@ -321,7 +321,7 @@ struct BucketFile: OpenFile {
         try await root.explaining(path) { try await root.object(at: path)?.version != object.version }
     }
 
-    func hasMark(_ mark: FileMark) -> Bool { object.metadata[Self.markName].map { mark.matches($0.utf8) } ?? false }
+    func hasMark(_ mark: FileMark) -> Bool { object.metadata[Self.markName].map { mark.matches($0) } ?? false }
 
     func remove() async throws {
         try await root.explaining(path) {

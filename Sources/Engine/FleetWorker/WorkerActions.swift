@@ -147,6 +147,7 @@ extension Worker {
             headers: ownership.headers, payload: arrival.payload, revisions: ownership.revisions,
             locks: AttemptLocks(client: locks, claimant: claimant), limits: limits, workflows: enqueued,
             steps: steps(of: run, enqueued, on: watch), senderCheck: senderCheck,
+            origin: { try await self.ask(about: claimant) { try await self.store.origin(of: claimant.job) } },
             confirm: { try await self.confirm(claimant) }, report: { run.handler.note($0) },
             withLog: { change in run.handler.log.withLock { change(&$0) } })
         do {
@@ -179,10 +180,19 @@ extension Worker {
         }
     }
 
-    /// - Throws: ``ClaimLost`` if the attempt no longer owns its job, or if the database does not answer.
     private func confirm(_ claimant: LockClaimant) async throws {
+        try await ask(about: claimant) {
+            try await store.confirmClaim(claimant.job, token: claimant.token, by: claimant.owner) ? () : nil
+        }
+    }
+
+    /// - Parameter question: returns nil if the attempt no longer owns its job.
+    /// - Throws: ``ClaimLost`` then, or if the database does not answer.
+    private func ask<Answer>(about claimant: LockClaimant, _ question: () async throws -> Answer?) async throws
+        -> Answer
+    {
         do {
-            if try await store.confirmClaim(claimant.job, token: claimant.token, by: claimant.owner) { return }
+            if let answer = try await question() { return answer }
         } catch {
             try Task.checkCancellation()
             throw ClaimLost("cannot check whether this attempt still owns \(claimant.job): \(error)")

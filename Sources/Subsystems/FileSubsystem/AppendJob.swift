@@ -68,48 +68,51 @@ extension AppendParameters {
     func run(_ files: FileAccess, _ context: JobContext) async throws -> AppendOutput {
         let path = try RootedPath(path)
         let content = try FileContent.bytes(content, contentBase64, encoding)
+        let life = try await context.life()
         let output = try await files.exclusively(exclusive, path, context) {
-            try await files.pathLocks.withLock("\(path)") { try await append(content, to: path, files, context) }
+            try await files.pathLocks.withLock("\(path)") { try await append(content, to: path, files, context, life) }
         }
         files.metrics.wrote(output.length, isRepeat: output.repeated)
         return output
     }
 
     private func append(
-        _ content: [UInt8], to path: RootedPath, _ files: FileAccess, _ context: JobContext
+        _ content: [UInt8], to path: RootedPath, _ files: FileAccess, _ context: JobContext, _ life: JobLife
     ) async throws -> AppendOutput {
-        let journal = try await Self.retryLoop(isHopeless: { ($0 as? FileError)?.reason != .busy }) {
+        let held = try await Self.retryLoop(isHopeless: { ($0 as? FileError)?.reason != .busy }) {
             try await files.roots.files(for: context).inDirectory(path, for: .writing, lack: Self.bucketsLack) {
                 roots, path in
-                try open(path, for: content, in: roots, files, context)
+                try open(path, for: content, in: roots, files, context, life)
             }
         }
+        // A thread can keep `held` for a moment after its work has ended, and the lock must be free when the job ends.
+        defer { held.use { $0 = nil } }
         func output(_ entry: AppendJournal.Entry, _ bytes: Int64, repeated: Bool) -> AppendOutput {
             AppendOutput(
                 path: "\(path)", offset: entry.offset, length: content.count, bytes: bytes, repeated: repeated)
         }
-        if let (entry, bytes) = try journal.use({ journal in try journal.present.map { ($0, try journal.bytes()) } }) {
-            return output(entry, bytes, repeated: true)
-        }
-        let bytes = try journal.use { try $0.bytes() }
+        let bytes = try held.use { try $0?.bytes() } ?? 0
+        if let entry = held.use({ $0?.present }) { return output(entry, bytes, repeated: true) }
         if bytes + Int64(content.count) > files.settings.fileBytesMax {
             throw FileError(.tooLarge, "\(path)", "would be larger than \(files.settings.fileBytesMax) bytes")
         }
         try await context.confirmClaim()
         return try await files.threads.run {
-            let entry = try journal.use { try $0.append() }
+            guard let entry = try held.use({ try $0?.append() }) else { throw CancellationError() }
             return output(entry, entry.offset + entry.count, repeated: false)
         }
     }
 
     private func open(
-        _ path: RootedPath, for content: [UInt8], in roots: FileRoots, _ files: FileAccess, _ context: JobContext
-    ) throws -> StepState<AppendJournal> {
+        _ path: RootedPath, for content: [UInt8], in roots: FileRoots, _ files: FileAccess, _ context: JobContext,
+        _ life: JobLife
+    ) throws -> StepState<AppendJournal?> {
         guard let name = path.name else { throw FileError(.isDirectory, "\(path)", "is the root itself") }
         let directory = try roots.parent(of: path, for: .writing, creating: parents ?? false)
         guard
             let journal = try AppendJournal.open(
-                name, for: content, key: context.key, in: directory, mode: try FileParameters.mode(mode) ?? 0o640,
+                name, for: content, key: context.key, life: life, in: directory,
+                mode: try FileParameters.mode(mode) ?? 0o640,
                 creates: create ?? true, files.settings)
         else { throw FileError(.busy, "\(path)", "is locked: another job is appending to it") }
         return StepState(journal)

@@ -5,7 +5,7 @@ import RootedFiles
 ///
 /// ```
 ///  lock the journal ──▶ an unfinished append? its writer died: if the file ends in the middle of its bytes, add the rest
-///        ──▶ this key has an entry? its bytes were appended: done
+///        ──▶ this job has an entry? its bytes were appended: done
 ///        ──▶ (the caller confirms its claim) ──▶ sync the entry with a copy of the bytes ──▶ sync the bytes ──▶ drop the copy
 /// ```
 ///
@@ -21,6 +21,7 @@ struct AppendJournal: ~Copyable, Sendable {
     private var ring: AppendRing
     private let target: RegularFile
     private let key: [UInt8]
+    private let life: JobLife
     private let content: [UInt8]
     /// The entry of this job, if an earlier attempt has appended its bytes.
     private(set) var present: Entry?
@@ -29,7 +30,8 @@ struct AppendJournal: ~Copyable, Sendable {
     ///
     /// - Returns: nil if another process is appending.
     static func open(
-        _ name: String, for content: [UInt8], key: String, in directory: borrowing RootedDirectory, mode: UInt32,
+        _ name: String, for content: [UInt8], key: String, life: JobLife, in directory: borrowing RootedDirectory,
+        mode: UInt32,
         creates: Bool, _ settings: FileSettings
     ) throws -> AppendJournal? {
         var file = try directory.file(Self.name(of: name), .creating(mode: 0o600))
@@ -40,7 +42,7 @@ struct AppendJournal: ~Copyable, Sendable {
         let target = try directory.file(name, isMade ? .creating(mode: mode) : .writing)
         if isMade { try directory.sync() }
         let digits = Array(Digest.sha256(key).utf8.prefix(AppendRing.keyDigits))
-        var journal = AppendJournal(ring: ring, target: target, key: digits, content: content)
+        var journal = AppendJournal(ring: ring, target: target, key: digits, life: life, content: content)
         try journal.repair()
         return journal
     }
@@ -56,7 +58,7 @@ struct AppendJournal: ~Copyable, Sendable {
     /// Records that this job is about to append its bytes.
     mutating func begin() throws -> Entry {
         let status = try target.status()
-        return try ring.begin(content, of: key, offset: status.bytes, inode: status.inode)
+        return try ring.begin(content, of: key, since: life.start, offset: status.bytes, inode: status.inode)
     }
 
     /// Appends the bytes of this job.
@@ -78,13 +80,15 @@ struct AppendJournal: ~Copyable, Sendable {
         try ring.finish()
         // A journal of release 0.1.0 has no copy of unfinished bytes, so only the job that has them can add the rest.
         if let newest = ring.newest(of: inode), newest.count > 0, try bytes() - newest.count < newest.offset {
-            if try newest.key != key || !complete(content, at: newest.offset) { try ring.void(newest) }
+            if try !isOwn(newest) || !complete(content, at: newest.offset) { try ring.void(newest) }
         }
         // The inode finds the append in a file that was edited since, and the bytes find it in a restored copy.
-        present = try ring.entries(of: key).first {
+        present = try ring.entries(of: key).filter { isOwn($0) }.first {
             try $0.inode == inode || target.read(at: $0.offset, count: content.count) == content
         }
     }
+
+    private func isOwn(_ entry: Entry) -> Bool { entry.key == key && life.includes(ring.stamp(of: entry)) }
 
     /// Adds the rest of `bytes` if the file ends with their beginning, at this offset.
     ///

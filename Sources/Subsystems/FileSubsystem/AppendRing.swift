@@ -20,7 +20,7 @@ struct AppendRing: ~Copyable, Sendable {
         /// 0 if the entry is void.
         var count: Int64
         var inode: UInt64
-        /// Counts up from 1.
+        /// Rises with each entry, and gives its slot. It is also a logical clock: see ``stamp(of:)``.
         var number: UInt64
     }
 
@@ -64,6 +64,15 @@ struct AppendRing: ~Copyable, Sendable {
         return (own.isEmpty ? Array(slots) : own).max { field(3, in: $0) < field(3, in: $1) }.map { entry(in: $0) }
     }
 
+    /// A time at which the entry's job existed, as ``JobLife`` needs it.
+    ///
+    /// An entry's number skips whole rounds of the ring: at least one, and as many as it takes to reach the start of its job.
+    /// Release 0.1.0 skips none, so its entries have no stamp.
+    func stamp(of entry: Entry) -> UInt64? {
+        let previous = slot(of: entry.number &- 1)
+        return entry.number &- 1 == (slots.contains(previous) ? field(3, in: previous) : 0) ? nil : entry.number
+    }
+
     /// The append that was begun and not finished, with its bytes.
     func unfinished() throws -> (Entry, [UInt8])? {
         let size = try file.status().bytes - copyOffset
@@ -73,9 +82,12 @@ struct AppendRing: ~Copyable, Sendable {
     }
 
     /// Adds an entry, and a copy of its bytes.
-    mutating func begin(_ bytes: [UInt8], of key: [UInt8], offset: Int64, inode: UInt64) throws -> Entry {
-        let entry = Entry(
-            key: key, offset: offset, count: Int64(bytes.count), inode: inode, number: (newest()?.number ?? 0) + 1)
+    mutating func begin(_ bytes: [UInt8], of key: [UInt8], since start: UInt64, offset: Int64, inode: UInt64) throws
+        -> Entry
+    {
+        let (next, round) = ((newest()?.number ?? 0) + 1, UInt64(entriesMax))
+        let number = next + ((max(start, next) - next) / round + 1) * round
+        let entry = Entry(key: key, offset: offset, count: Int64(bytes.count), inode: inode, number: number)
         try (Self.bytes(of: entry.number) + bytes).withUnsafeBytes { try file.write($0, at: copyOffset) }
         try write(entry)
         // Otherwise a crash could keep the appended bytes but lose their entry. Then a repeat would append them again.
@@ -99,11 +111,13 @@ struct AppendRing: ~Copyable, Sendable {
     mutating func write(_ entry: Entry) throws {
         let numbers = [UInt64(entry.offset), UInt64(entry.count), entry.inode, entry.number]
         let bytes = entry.key + numbers.flatMap(Self.bytes(of:))
-        let start = Int((entry.number &- 1) % UInt64(entriesMax)) * Self.entryBytes
+        let start = slot(of: entry.number) * Self.entryBytes
         try bytes.withUnsafeBytes { try file.write($0, at: Int64(start)) }
         stored += repeatElement(0, count: max(0, start + bytes.count - stored.count))
         stored.replaceSubrange(start..<start + bytes.count, with: bytes)
     }
+
+    private func slot(of number: UInt64) -> Int { Int((number &- 1) % UInt64(entriesMax)) }
 
     private func entry(in slot: Int) -> Entry {
         Entry(

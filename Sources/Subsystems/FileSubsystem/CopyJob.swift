@@ -48,9 +48,10 @@ package struct CopyOutput: Codable, Sendable {
 extension CopyParameters {
     func run(_ access: FileAccess, _ context: JobContext) async throws -> CopyOutput {
         let (from, to, files) = (try RootedPath(from), try RootedPath(to), access.roots.files(for: context))
+        let life = try await context.life()
         return try await access.exclusively(exclusive, to, context) {
             if recursive == true, try await files.status(from, followingLast: true)?.kind == .directory {
-                return try await copyTree(from, to, access, context)
+                return try await copyTree(from, to, access, context, life)
             }
             let source: FileSource
             do { source = try await files.open(from) } catch let error as FileError where error.reason == .isDirectory {
@@ -59,14 +60,14 @@ extension CopyParameters {
             }
             // With `recursive`, only now do we know that the paths must be those of files.
             for text in [self.from, self.to] { _ = try RootedPath(file: text) }
-            let isCopied = try await copy(source, to: to, access, context) { context.progress($0) }
+            let isCopied = try await copy(source, to: to, access, context, life) { context.progress($0) }
             return CopyOutput(from: "\(from)", to: "\(to)", bytes: source.bytes, files: 1, repeated: !isCopied)
         }
     }
 
     /// Each file appears complete, but one after the other. So all that can be checked is checked before the first one.
     private func copyTree(
-        _ from: RootedPath, _ to: RootedPath, _ access: FileAccess, _ context: JobContext
+        _ from: RootedPath, _ to: RootedPath, _ access: FileAccess, _ context: JobContext, _ life: JobLife
     ) async throws -> CopyOutput {
         let files = access.roots.files(for: context)
         let (real, target) = (try await files.resolve(from, for: .reading), try await files.resolve(to, for: .writing))
@@ -78,7 +79,7 @@ extension CopyParameters {
         let sources = entries.filter { $0.status.kind == .file }
         let total = sources.reduce(0) { $0 + $1.status.bytes }
         try access.check(size: total, of: from)
-        try await checkTargets(of: entries, under: to, files, context)
+        try await checkTargets(of: entries, under: to, files, context, life)
         try await context.confirmClaim()
 
         try await files.makeDirectory(to)
@@ -89,7 +90,8 @@ extension CopyParameters {
                 continue
             }
             let source = try await files.open(entry.path)
-            let isCopied = try await copy(source, to: to.appending(entry.names), access, context) { [bytes] fraction in
+            let isCopied = try await copy(source, to: to.appending(entry.names), access, context, life) {
+                [bytes] fraction in
                 context.progress(
                     (Double(bytes) + fraction * Double(source.bytes)) / Double(max(1, total)),
                     "entry \(index + 1) of \(entries.count)")
@@ -100,7 +102,8 @@ extension CopyParameters {
     }
 
     private func checkTargets(
-        of entries: [JobFiles.TreeEntry], under to: RootedPath, _ files: JobFiles, _ context: JobContext
+        of entries: [JobFiles.TreeEntry], under to: RootedPath, _ files: JobFiles, _ context: JobContext,
+        _ life: JobLife
     ) async throws {
         try files.roots.checkWritable(to)
         let isBucket = try files.roots.root(of: to).directory == nil
@@ -121,7 +124,8 @@ extension CopyParameters {
                 }
                 continue
             }
-            if when == .absent, try await files.earlierFile(at: target, with: mark(to: target, context), context) != nil
+            if when == .absent,
+                try await files.earlierFile(at: target, with: mark(to: target, context, life), context) != nil
             {
                 continue
             }
@@ -130,13 +134,14 @@ extension CopyParameters {
     }
 
     /// It includes the version of the source, so a repeat copies the file again if it has changed since.
-    private func mark(to target: RootedPath, version: String? = nil, _ context: JobContext) -> FileMark {
-        FileMark(key: context.key, effect: "copy \(from) \(target)", source: version)
+    private func mark(to target: RootedPath, version: String? = nil, _ context: JobContext, _ life: JobLife) -> FileMark
+    {
+        FileMark(key: context.key, life: life, effect: "copy \(from) \(target)", source: version)
     }
 
     /// - Returns: false if an earlier attempt has copied it.
     private func copy(
-        _ source: FileSource, to target: RootedPath, _ access: FileAccess, _ context: JobContext,
+        _ source: FileSource, to target: RootedPath, _ access: FileAccess, _ context: JobContext, _ life: JobLife,
         progress: @escaping @Sendable (Double) -> Void
     ) async throws -> Bool {
         try access.check(size: source.bytes, of: source.path)
@@ -144,7 +149,9 @@ extension CopyParameters {
         let options = WriteOptions(
             placement: when ?? .any, parents: parents ?? false,
             access: try FileParameters.mode(mode).map { .mode($0) } ?? .copy(of: source),
-            mark: try await files.markOfCopy(of: source, at: target, context) { mark(to: target, version: $0, context) }
+            mark: try await files.markOfCopy(of: source, at: target, context) {
+                mark(to: target, version: $0, context, life)
+            }
         )
         let isCopied = try await files.writeOnce(target, options, context) {
             try await $0.copy(source, progress: progress)

@@ -49,7 +49,6 @@ extension JobFiles {
 
     /// The file at a path, if an earlier attempt of the job has written it.
     func earlierFile(at path: RootedPath, with mark: FileMark, _ context: JobContext) async throws -> FileSource? {
-        // Ignore marks on the first attempt. They are from an earlier job with the same key that is no longer known.
         guard context.token > 1, try await status(path, followingLast: true)?.kind == .file else { return nil }
         let file = try await open(path)
         return try await file.hasMark(mark) ? file : nil

@@ -51,8 +51,9 @@ extension MoveParameters {
         func output(_ bytes: Int64, copied: Bool = false, repeated: Bool = false) -> MoveOutput {
             MoveOutput(from: "\(from)", to: "\(to)", bytes: bytes, copied: copied, repeated: repeated)
         }
+        let life = try await context.life()
         func mark(source version: String? = nil) -> FileMark {
-            FileMark(key: context.key, effect: "move \(from) \(to)", source: version)
+            FileMark(key: context.key, life: life, effect: "move \(from) \(to)", source: version)
         }
         let files = access.roots.files(for: context)
         try access.roots.checkWritable(from)

@@ -59,7 +59,7 @@ extension WriteParameters {
         let options = WriteOptions(
             placement: when ?? .any, parents: parents ?? false,
             access: try FileParameters.mode(mode).map { .mode($0) } ?? .usual,
-            mark: FileMark(key: context.key, effect: "write \(path) \(sha256)"))
+            mark: FileMark(key: context.key, life: try await context.life(), effect: "write \(path) \(sha256)"))
         let isPlaced = try await files.exclusively(exclusive, path, context) {
             try await files.roots.files(for: context).writeOnce(path, options, context) { try await $0.write(bytes) }
         }

@@ -35,6 +35,12 @@ extension FileRoots.Use {
 }
 
 extension JobContext {
+    /// Asks the ledger, so call it once in an attempt.
+    package func life() async throws -> JobLife {
+        let origin = try await origin()
+        return JobLife(start: origin.storedAt, lost: origin.lost, isFirstClaim: token == 1)
+    }
+
     /// The paths in the payload were checked when the job was sent, but the targets of their links were not.
     fileprivate func requireGrant(for target: RootedPath, _ use: FileRoots.Use) async throws {
         let refusal: String?

@@ -103,14 +103,20 @@ struct AtomicFileTests {
 
     @Test("A file records which job wrote it")
     func mark() throws {
-        let mark = FileMark(key: "job", effect: "write data:file")
+        let mark = FileMark(key: "job", life: JobLife(start: 0, isFirstClaim: false), effect: "write data:file")
         var file = try open()
         let isKept = try file.setMark(mark)
         try file.commit(.any)
         let placed = try roots.file(RootedPath("data:file"))
         #expect(placed.hasMark(mark) == isKept)
-        #expect(placed.hasMark(FileMark(key: "job", effect: "write data:other")) == false)
-        #expect(placed.hasMark(FileMark(key: "other", effect: "write data:file")) == false)
+        #expect(
+            placed.hasMark(
+                FileMark(key: "job", life: JobLife(start: 0, isFirstClaim: false), effect: "write data:other")) == false
+        )
+        #expect(
+            placed.hasMark(
+                FileMark(key: "other", life: JobLife(start: 0, isFirstClaim: false), effect: "write data:file"))
+                == false)
     }
 
     @Test("Parts of another file can be appended")

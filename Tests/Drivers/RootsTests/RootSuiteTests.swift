@@ -169,15 +169,21 @@ struct RootSuiteTests {
         for count in [0, 100, 6 << 20] + (isLongRun ? [70 << 20] : []) {
             let content = pattern(count)
             try await source.write(content, to: "a")
-            let mark = FileMark(key: "job", effect: "copy", source: "\(count)")
+            let mark = FileMark(
+                key: "job", life: JobLife(start: 0, isFirstClaim: false), effect: "copy", source: "\(count)")
             let sink = try await target.attempt(1).create(path("b"), WriteOptions(mark: mark))
             try await sink.copy(try await source.files.open(path("a")))
             try await sink.commit()
             let copy = try await target.files.open(path("b"))
             #expect(try await copy.digest(.sha256) == Digest.sha256(content))
             #expect(try await copy.hasMark(mark))
-            #expect(try await copy.hasMark(FileMark(key: "job", effect: "copy")))
-            #expect(try await !copy.hasMark(FileMark(key: "job", effect: "copy", source: "other")))
+            #expect(
+                try await copy.hasMark(
+                    FileMark(key: "job", life: JobLife(start: 0, isFirstClaim: false), effect: "copy")))
+            #expect(
+                try await !copy.hasMark(
+                    FileMark(key: "job", life: JobLife(start: 0, isFirstClaim: false), effect: "copy", source: "other"))
+            )
             #expect(try await target.names() == ["b"])
         }
     }

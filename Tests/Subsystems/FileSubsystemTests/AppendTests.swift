@@ -59,8 +59,9 @@ struct AppendTests {
         let roots = try FileRoots([FileRoot(name: "data", directory: fixture.at("root"))])
         let directory = try roots.parent(of: RootedPath("data:log"), for: .writing, creating: false)
         var journal = try AppendJournal.open(
-            "log", for: Array(content.utf8), key: key, in: directory, mode: 0o640, creates: true, FileSettings())
-        _ = try journal?.begin()
+            "log", for: Array(content.utf8), key: key, life: JobLife(start: 0, isFirstClaim: true), in: directory,
+            mode: 0o640, creates: true, FileSettings())
+        guard try journal?.begin() != nil else { throw FileError(.busy, "data:log", "is still locked") }
         try fixture.write(text + content.prefix(count), to: "root/log")
     }
 

@@ -124,7 +124,9 @@ struct MoveTests {
         #expect(try String(contentsOfFile: "\(place)/b", encoding: .utf8) == "x")
         let file = try FileRoots(fixture.subsystem.roots.roots).file(RootedPath("other:b"))
         // A repeat is detected if the file system supports extended attributes.
-        if file.hasMark(FileMark(key: "job", effect: "move data:a other:b")) {
+        if file.hasMark(
+            FileMark(key: "job", life: JobLife(start: 0, isFirstClaim: false), effect: "move data:a other:b"))
+        {
             let again: MoveOutput = try await fixture.run(parameters, token: 2)
             #expect(again.repeated)
         }

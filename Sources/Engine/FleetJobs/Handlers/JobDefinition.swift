@@ -124,6 +124,8 @@ public struct JobContext: Sendable {
     package let withLog: AttemptLog.Access
     /// For names that turn up only while the job runs. Those in the payload were checked when the job was sent.
     package let senderCheck: SenderCheck
+    /// Asks the ledger. It throws as ``confirmClaim()`` does.
+    package let origin: @Sendable () async throws -> JobOrigin
 
     /// Returns why the sender of a job cannot use the name that a grant of this kind would cover. Nil if it can.
     package typealias SenderCheck = @Sendable (JobIdentity, _ kind: String, _ name: String) async throws -> String?
@@ -191,12 +193,14 @@ public struct JobContext: Sendable {
         locks: any JobLocks = InMemoryLocks(), limits: any JobLimits = InMemoryLimits(),
         workflows: (any JobWorkflows)? = nil, steps: AttemptSteps? = nil,
         senderCheck: @escaping SenderCheck = { _, _, _ in nil },
+        origin: @escaping @Sendable () async throws -> JobOrigin = { JobOrigin(storedAt: 0, lost: []) },
         confirm: @escaping @Sendable () async throws -> Void = {},
         report: @escaping @Sendable (JobProgress) -> Void = { _ in },
         withLog: @escaping AttemptLog.Access = { _ in }
     ) {
         self.withLog = withLog
         self.senderCheck = senderCheck
+        self.origin = origin
         self.fleetLimits = limits
         self.workflows = workflows
         self.steps = steps
@@ -214,6 +218,15 @@ public struct JobContext: Sendable {
         self.traceparent = traceparent
         self.locks = locks
     }
+}
+
+/// When the ledger stored a job. Its key can have named another job before. Times are in nanoseconds since 1970.
+package struct JobOrigin: Sendable {
+    package let storedAt: UInt64
+    /// The recent times from which a failover or a restore has lost commits.
+    package let lost: [ClosedRange<UInt64>]
+
+    package init(storedAt: UInt64, lost: [ClosedRange<UInt64>]) { (self.storedAt, self.lost) = (storedAt, lost) }
 }
 
 /// This attempt may no longer own the job: another worker does, or the ledger did not answer.

@@ -39,6 +39,16 @@ extension FleetStore {
     /// Records where a new ledger is, so that restoring even its first backup is noticed. It leaves any later change to the leader.
     package func beginTimeline() async throws { try await pool.execute(SQL.beginTimeline()) }
 
+    /// - Returns: nil if the ledger does not have the job.
+    package func origin(of job: JobIdentity) async throws -> JobOrigin? {
+        let rows = try await pool.execute(SQL.storingTimes(subsystem: job.subsystem, key: job.key))
+        func nanoseconds(_ time: PostgresTimestamp) -> UInt64 {
+            UInt64(clamping: time.microsecondsSinceUnixEpoch) * 1_000
+        }
+        let lost = rows.compactMap { row in row.until.map { nanoseconds(row.since)...nanoseconds($0) } }
+        return rows.first { $0.until == nil }.map { JobOrigin(storedAt: nanoseconds($0.since), lost: lost) }
+    }
+
     /// A statement that fails its transaction unless the ledger is on each of these servers: see ``EnqueuedJobs``.
     package static func requiring(servers: [String]) -> PostgresQuery<String> {
         SQL.requireServer(servers: Set(servers).sorted())

@@ -250,3 +250,12 @@ select kind, name from gaia.vanished where at > now() - interval '1 hour' order 
 
 -- name: beginTimeline :count
 select case when not exists (select from gaia.timeline) then (select count(*) from gaia.check_timeline()) end;
+
+-- name: storingTimes :many
+-- null: until
+-- not null: since
+-- When a job was stored. The rows with an `until` are the times from which the ledger has lost commits in the week before that.
+select created_at as since, null::timestamptz as until from gaia.job_by_key(@subsystem, @key)
+union all
+select lost_since, noticed_at from gaia.job_by_key(@subsystem, @key) as job
+join gaia.timeline on lost_since < noticed_at and noticed_at > job.created_at - interval '7 days' and not is_orderly;

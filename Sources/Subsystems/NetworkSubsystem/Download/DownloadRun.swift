@@ -25,9 +25,11 @@ extension NetworkSubsystem {
     private func attempt(
         _ parameters: DownloadParameters, _ credentials: JobCredentials, _ context: JobContext
     ) async throws -> DownloadOutput {
-        let checks = DownloadChecks(parameters, key: context.key, bytesMax: settings.downloadBytesMax)
+        let checks = DownloadChecks(parameters, bytesMax: settings.downloadBytesMax)
+        let mark = FileMark(
+            key: context.key, life: try await context.life(), effect: "download \(parameters.url) \(parameters.path)")
         let part = PartialFile(
-            parameters, target: try parameters.target(), mark: checks.mark, files: roots.files(for: context), context)
+            parameters, target: try parameters.target(), mark: mark, files: roots.files(for: context), context)
         do {
             let output = try await download(parameters, to: part, checks, credentials, context)
             await part.remove()
@@ -59,7 +61,7 @@ extension NetworkSubsystem {
         let (target, files) = (try parameters.target(), roots.files(for: context))
         try roots.checkWritable(target)
         let ifExists = parameters.ifExists ?? .replace
-        if let present = try await present(target, in: files, ifExists, checks) { return present }
+        if let present = try await present(target, in: files, ifExists, checks, part.mark) { return present }
         // First the worker's own limit, so that no slot of the fleet is held while waiting for it.
         return try await semaphore.withPermit(within: settings.limitWait) {
             try await context.limits.withPermit("network.connections") {
@@ -76,7 +78,7 @@ extension NetworkSubsystem {
                 do {
                     try await part.commit(replacing: ifExists == .replace)
                 } catch let error as FileError where error.reason == .exists && ifExists == .keep {
-                    if let present = try await present(target, in: files, .keep, checks) { return present }
+                    if let present = try await present(target, in: files, .keep, checks, part.mark) { return present }
                     throw FileError(
                         .busy, "\(target)", "was created and deleted again while the download was being saved")
                 }
@@ -108,11 +110,12 @@ extension NetworkSubsystem {
 
     /// The output if the file already exists and no download is needed; nil otherwise.
     private func present(
-        _ target: RootedPath, in files: JobFiles, _ ifExists: DownloadParameters.ExistingFile, _ checks: DownloadChecks
+        _ target: RootedPath, in files: JobFiles, _ ifExists: DownloadParameters.ExistingFile, _ checks: DownloadChecks,
+        _ mark: FileMark
     ) async throws -> DownloadOutput? {
         guard ifExists != .replace, try await files.status(target, followingLast: true) != nil else { return nil }
         let file = try await files.open(target)
-        let isOurs = try await file.hasMark(checks.mark)
+        let isOurs = try await file.hasMark(mark)
         guard ifExists == .keep || isOurs else {
             throw FileError(
                 .exists, "\(target)", "already exists; delete it, or set 'if_exists' to 'replace' or 'keep'")
@@ -132,14 +135,11 @@ struct DownloadChecks: Sendable {
     let checksum: Checksum?
     private let size: Int64?
     private let bytesMax: Int64
-    /// Identifies the file of this job, so that a repeat recognises it.
-    let mark: FileMark
 
-    init(_ parameters: DownloadParameters, key: String, bytesMax: Int64) {
+    init(_ parameters: DownloadParameters, bytesMax: Int64) {
         checksum = parameters.checksum.flatMap { Checksum($0) }
         size = parameters.size
         self.bytesMax = bytesMax
-        mark = FileMark(key: key, effect: "download \(parameters.url) \(parameters.path)")
     }
 
     /// Checks the size. Also used for the announced size, so that a wrong one fails before the download.

@@ -66,7 +66,7 @@ actor DownloadTransfer {
         self.isRedirectable = isRedirectable
         self.context = context
         self.part = part
-        checks = DownloadChecks(parameters, key: context.key, bytesMax: subsystem.settings.downloadBytesMax)
+        checks = DownloadChecks(parameters, bytesMax: subsystem.settings.downloadBytesMax)
         let timeout = Duration.milliseconds(
             parameters.timeoutMilliseconds ?? DownloadParameters.timeoutMillisecondsDefault)
         bandwidth = Bandwidth(bytesPerSecond: parameters.bytesPerSecond, limits: context.limits, limitWait: timeout)

@@ -27,6 +27,7 @@ actor PartialFile {
     /// Nil until a response begins, or the part of an earlier attempt is taken over.
     private var sink: FileSink?
     private var isCommitted = false
+    let mark: FileMark
     private let target: RootedPath
     private let files: JobFiles
     private let context: JobContext
@@ -36,6 +37,7 @@ actor PartialFile {
 
     /// - Parameter mark: stored with the file, so that a repeat of the job recognises it.
     init(_ parameters: DownloadParameters, target: RootedPath, mark: FileMark, files: JobFiles, _ context: JobContext) {
+        self.mark = mark
         self.target = target
         self.files = files
         self.context = context
