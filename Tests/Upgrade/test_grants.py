@@ -60,7 +60,7 @@ class Application:
             return message.partition(" lacks the grant ")[2] or f"{error.sqlstate} {message}"
 
     def send(self, type: str = MAIL, payload: object = None, **options: object) -> Any:
-        job = {"type": type, "key": f"k{next(NUMBERS)}", "payload": payload or {}} | options
+        job = {"type": type, "key": f"{next(NUMBERS):032x}", "payload": payload or {}} | options
         return self.ask("select gaia.enqueue_json(%s)", json.dumps(job))
 
 
@@ -90,6 +90,7 @@ def test_an_application_can_neither_read_a_payload_nor_store_a_result(shop: Appl
     [
         ({"type": PAY}, f"enqueue:{PAY}", "enqueue:sho enqueue:shop.pay.v11 read:shop", "enqueue:shop"),
         ({"key": "order-7/0"}, "key:order-7/0", "enqueue:shop key:order-7 key:order_* group:*", "key:order-*"),
+        ({"key": "order-7"}, "key:order-7", "enqueue:bank key:order-77", f"enqueue:{PAY}"),
         ({"key": "shop/7"}, "key:shop/7", f"enqueue:{PAY}", "enqueue:shop"),
         ({"group": "customer-7"}, "group:customer-7", "group:customer-77 group:%* key:*", "enqueue:shop"),
         ({"run": "may"}, "run:may", "enqueue:* run:May", "run:m*"),
@@ -184,13 +185,13 @@ def test_the_ledger_checks_a_task_of_an_application(shop: Application) -> None:
 
 def test_a_repeat_tells_nothing_about_the_job_of_another_producer(shop: Application) -> None:
     shop.ledger.sql("""select gaia.enqueue('shop.pay.v1', '{"pin": 1}', 'theirs')""")
-    shop.grant(f"enqueue:{PAY}")
+    shop.grant(f"enqueue:{PAY} key:*")
     right, wrong = (shop.send(PAY, {"pin": pin}, key="theirs") for pin in (1, 2))
     assert right == wrong and right.startswith("23505")
     assert shop.send(PAY, {"pin": 1}, key="theirs", reply_to="mine") == f"read:{PAY}"
     assert shop.ledger.sql("select key from gaia.waiter where key = 'theirs'") == []
     assert [shop.send(PAY, {"pin": pin}, key="mine")[:9] for pin in (1, 1, 2)] == ["scheduled", "duplicate", "23505 the"]
-    shop.grant(f"enqueue:{PAY} read:{PAY}")
+    shop.grant(f"enqueue:{PAY} key:* read:{PAY}")
     assert shop.send(PAY, {"pin": 1}, key="theirs") == "duplicate"
 
 

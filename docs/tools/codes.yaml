@@ -51,7 +51,7 @@ jobs:
   workflow.unavailable: [transient, "The database did not answer, or the job in `before` does not exist yet."]
 
 rejections:
-  conflict: The key belongs to a job with another type or payload. Use a new key only if it is meant to be another job.
+  conflict: The key belongs to a job with another type, payload, subject or header. Use a new key only if it is meant to be another job.
   crashes-workers: Workers died or hung in the type's `init(from:)` or `validate()` with this payload. Correct the payload or that code.
   expired: The `expiration` that the producer set passed before a worker got the message.
   invalid-json: The body is not JSON in UTF-8, nests deeper than 100 levels, or names a member twice. Or it is not a valid request.

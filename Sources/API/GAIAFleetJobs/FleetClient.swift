@@ -168,11 +168,7 @@ public struct FleetClient: Sendable {
         var lines = [JobIdentity: Int](minimumCapacity: documents.count)
         for (line, document) in documents.enumerated() {
             guard let earlier = lines.updateValue(line, forKey: document.job.identity) else { continue }
-            if documents[earlier].job.type == document.job.type,
-                RawJSON.areSame(documents[earlier].payload, document.payload)
-            {
-                continue
-            }
+            if document.repeats(documents[earlier]) { continue }
             throw FleetClientError.invalid(
                 "two different jobs of this call have the key '\(document.job.key)'; give each its own")
         }

@@ -164,13 +164,13 @@ private final class RecordingTransport: JobTransport {
             state.jobs.append(document)
             return (document, .new)
         }
-        if first.job.type == document.job.type, RawJSON.areSame(first.payload, document.payload) {
+        if document.repeats(first) {
             return SentJob(isDirect ? .unknown : arrival, result: result(of: job))
         }
         let conflict = FleetClientError.rejected(
             job, reason: "conflict",
             message:
-                "the key already belongs to a job with another type or payload; if this is meant to be another job, use a new key"
+                "\(Job.keyInUse); if this is meant to be another job, use a new key"
         )
         guard isDirect else { throw conflict }
         return SentJob(.unknown) { _ in throw conflict }

@@ -75,7 +75,7 @@ final class RecordedWorkflows: JobWorkflows {
                     throw WorkflowError.invalid("\(error)")
                 }
                 if let first = changed.documents[job.identity] {
-                    if first.job.type == job.type, RawJSON.areSame(first.payload, payload) { continue }
+                    if document.repeats(first) { continue }
                     throw WorkflowError.invalid(
                         "the key '\(job.key)' belongs to another job; if this is meant to be another job, use a new key"
                     )

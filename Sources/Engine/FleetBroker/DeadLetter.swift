@@ -111,10 +111,12 @@ package struct DeadLetter: Sendable {
 }
 
 extension RejectedMessage {
-    /// Nil if the ledger cannot contain this job, because type or key are invalid or the payload is not text.
+    /// Nil if the ledger cannot contain this job, because type, key or headers are invalid or the payload is not text.
     package init?(_ delivery: AMQPDelivery, _ rejection: Rejection) {
         let message = DeadLetter(delivery)
         guard !delivery.flaws.contains(.invalidUTF8), let identity = message.identity else { return nil }
+        // `try?`: no stored job has malformed headers.
+        guard let headers = try? Job.headers(delivery.properties.headers[JobHeader.headers]) else { return nil }
         var payloads: [String]?
         if !delivery.flaws.contains(.oversize) {
             // PostgreSQL stores only valid UTF-8 without U+0000.
@@ -131,6 +133,7 @@ extension RejectedMessage {
         self.init(
             identity: identity, type: message.type, payloads: payloads, bytes: delivery.bodyBytes,
             replyTo: delivery.properties.replyTo, correlationID: delivery.properties.correlationID,
-            failure: JobFailure(.permanent, code: rejection.reason.rawValue, message: rejection.description))
+            failure: JobFailure(.permanent, code: rejection.reason.rawValue, message: rejection.description),
+            subject: delivery.text(ofHeader: JobHeader.subject), headers: headers)
     }
 }

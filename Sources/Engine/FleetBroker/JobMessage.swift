@@ -325,7 +325,7 @@ extension Job {
     }
 
     /// Some clients can send only texts, so we also take a JSON object.
-    private static func headers(_ value: AMQPValue?) throws(Rejection) -> [String: String] {
+    static func headers(_ value: AMQPValue?) throws(Rejection) -> [String: String] {
         func refusal(_ flaw: String) -> Rejection { Rejection(.malformed, "the header \(JobHeader.headers): \(flaw)") }
         let shape = "it must be a table of strings, or a JSON object of strings"
         guard let value else { return [:] }

@@ -15,7 +15,7 @@ extension EnqueueResult {
         case .conflict:
             status = .conflict
             message =
-                "the key already belongs to a job with another type or payload"
+                Job.keyInUse
                 + (document.after.isEmpty ? "" : ", or to one that does not wait for these jobs")
         case .upstreamNotAdded: break
         case .needsFairMode: (status, message) = (.invalid, document.job.modeRefusal)
@@ -50,7 +50,10 @@ extension FleetStore: LedgerReader {
 /// A job is refused if it waits for a refused job of the same request. So an immediate job that others in the request wait for is
 /// written to the ledger too, in one transaction with them: only the ledger can tell that its key is taken, and can take it.
 ///
-/// So is a job with a priority, a group or an expiry: see `JobDocument.isDirect`.
+/// So is a job with a run, a priority, a group or an expiry: see `JobDocument.isDirect`.
+///
+/// A sender over HTTP reads its result by the key, so the key must be its own when it gets the answer. So there all jobs of a request
+/// are written to the ledger in one transaction, and the immediate ones are published afterwards.
 package final class Enqueuer: Sendable {
     /// Sends jobs that have passed the checks. It returns a result for each, in the same order.
     package typealias Relay = ([JobDocument]) async throws -> [EnqueueResult]
@@ -74,7 +77,7 @@ package final class Enqueuer: Sendable {
     ///   - patience: how long to wait for the database before the jobs are reported as failed. The publisher has its own
     ///     time limit for the broker.
     ///   - uncheckedAfter: if the ledger does not answer in this time, immediate jobs are published anyway, and a worker finds the
-    ///     repeats among them. With nil, they fail.
+    ///     repeats among them. With nil, no job is published before the ledger has it.
     package init(
         ledger: any LedgerReader, publisher: AMQPPublisher?, payloadBytesMax: Int, check: JobCheck, patience: Duration,
         uncheckedAfter: Duration? = nil
@@ -83,6 +86,8 @@ package final class Enqueuer: Sendable {
         (self.patience, self.uncheckedAfter) = (patience, uncheckedAfter)
         known = KnownTypesCache(ledger: ledger, check: check)
     }
+
+    private var storesAll: Bool { uncheckedAfter == nil }
 
     private var store: FleetStore {
         guard let store = ledger as? FleetStore else { preconditionFailure("without a store, a request needs a relay") }
@@ -113,7 +118,7 @@ package final class Enqueuer: Sendable {
     /// - Parameters:
     ///   - producer: the sender, which is stored with the jobs.
     ///   - traceparent: the trace context of the request, for the jobs that have none.
-    ///   - newTo: the `reply_to` for new immediate jobs that have none.
+    ///   - newTo: the `reply_to` for new immediate jobs that have none, if the ledger stores them.
     ///   - request: a job has its key, but a schedule needs this to be set only once. Nil if the caller takes care of that.
     ///   - relay: for a process that cannot write to the ledger. It must pass the jobs that need the ledger on to the dispatcher.
     /// - Returns: a result for each job, in the same order.
@@ -161,7 +166,7 @@ package final class Enqueuer: Sendable {
                         "a request can have at most \(Self.schedulesMax) schedules; send the others separately"
                 } else if document.cron != nil {
                     schedules.append(entry)
-                } else if document.isDirect, !dependencies.needsLedger(index) {
+                } else if !storesAll, document.isDirect, !dependencies.needsLedger(index) {
                     now.append(entry)
                 } else {
                     later.append(entry)
@@ -184,7 +189,7 @@ package final class Enqueuer: Sendable {
                 }
             }
             now.sort { $0.line < $1.line }
-            let open = (await look(now, newTo: newTo, until: end, &lines) + others).sorted { $0.line < $1.line }
+            let open = (await look(now, &lines) + others).sorted { $0.line < $1.line }
             let results = try await relay?(open.map(\.document)) ?? []
             // A repeat that was published again stays a duplicate.
             for (entry, result) in zip(open, results) where result.status != .queued { lines[entry.line] = result }
@@ -198,7 +203,7 @@ package final class Enqueuer: Sendable {
             }
         }
         await schedule(later, newTo: newTo, &dependencies, until: end, &lines)
-        now = await look(now, newTo: newTo, until: end, &lines)
+        now = await look(now, &lines)
         await publish(now, &lines)
         return lines
     }
@@ -302,7 +307,12 @@ package final class Enqueuer: Sendable {
                 }
             }
             let answers: [ScheduleAnswer]
-            do { answers = try await patiently(until: end) { try await self.store.schedule(requests) } } catch {
+            let isPublishing = storesAll && publisher != nil
+            do {
+                answers = try await patiently(until: end) {
+                    try await self.store.schedule(requests, isPublishing: isPublishing)
+                }
+            } catch {
                 return fail(open, error, &lines)
             }
             var (repeats, again): ([Entry], [Entry]) = ([], [])
@@ -316,6 +326,9 @@ package final class Enqueuer: Sendable {
                     repeats.append((entry.line, entry.document.with { $0 = $0.withoutOrder }))
                 default: break
                 }
+            }
+            if isPublishing {
+                await publish(stored: zip(requests, answers).filter { $0.isForQueue && $1 == .scheduled }.map(\.0.job))
             }
             if !repeats.isEmpty { await publish(repeats, &lines) }
             refuseDependents(of: open.map(\.line), &dependencies, &lines)
@@ -331,8 +344,7 @@ package final class Enqueuer: Sendable {
                 first[document.job.identity] = document
                 return false
             }
-            return earlier.job.type != document.job.type || !RawJSON.areSame(earlier.payload, document.payload)
-                || !Set(earlier.after).isSuperset(of: document.after)
+            return !document.repeats(earlier) || !Set(earlier.after).isSuperset(of: document.after)
         }.map(\.job.identity)
     }
 
@@ -363,29 +375,23 @@ package final class Enqueuer: Sendable {
     /// Answers the jobs that the ledger already has, and repeats within the request.
     ///
     /// - Returns: the jobs to publish.
-    private func look(
-        _ now: [Entry], newTo: String?, until end: ContinuousClock.Instant, _ lines: inout [EnqueueResult]
-    ) async -> [Entry] {
-        if now.isEmpty { return [] }
-        let standing: [ScheduleAnswer?]?
-        do { standing = try await compare(now.map(\.document), until: end) } catch {
-            fail(now, error, &lines)
-            return []
-        }
+    private func look(_ now: [Entry], _ lines: inout [EnqueueResult]) async -> [Entry] {
+        guard let uncheckedAfter, !now.isEmpty else { return [] }
+        let standing = await compare(now.map(\.document), within: uncheckedAfter)
         var open: [Entry] = []
         var first: [JobIdentity: JobDocument] = [:]
         for (index, (line, document)) in now.enumerated() {
             if let answer = standing?[index] {
                 lines[line].note(answer, of: document)
             } else if let earlier = first[document.job.identity] {
-                let isSame = earlier.job.type == document.job.type && RawJSON.areSame(earlier.payload, document.payload)
+                let isSame = document.repeats(earlier)
                 lines[line].status = isSame ? .duplicate : .conflict
                 lines[line].message =
                     isSame ? "the request has this job twice" : "another job in this request has the same key"
             } else {
                 first[document.job.identity] = document
                 if standing == nil { lines[line].message = Self.unchecked }
-                open.append((line, document.with { $0.replyTo = $0.replyTo ?? newTo }))
+                open.append((line, document))
                 continue
             }
             if lines[line].isSafe, document.job.replyTo != nil { open.append((line, document)) }
@@ -396,12 +402,7 @@ package final class Enqueuer: Sendable {
     private static let unchecked = "the ledger could not be read, so a worker checks whether the key is taken"
 
     /// - Returns: nil if the ledger does not answer, and the jobs can be published without it.
-    private func compare(_ documents: [JobDocument], until end: ContinuousClock.Instant) async throws
-        -> [ScheduleAnswer?]?
-    {
-        guard let limit = uncheckedAfter else {
-            return try await patiently(until: end) { try await self.ledger.compareWithLedger(documents) }
-        }
+    private func compare(_ documents: [JobDocument], within limit: Duration) async -> [ScheduleAnswer?]? {
         if let failedAt = ledgerFailedAt.withLock({ $0 }), .now - failedAt < Self.ledgerPause { return nil }
         // `try?`: the results say that the keys were not checked.
         let standing = try? await runDespiteCancellation(within: limit) {
@@ -412,17 +413,32 @@ package final class Enqueuer: Sendable {
     }
 
     private func publish(_ now: [Entry], _ lines: inout [EnqueueResult]) async {
-        guard let publisher else { return precondition(now.isEmpty, "immediate jobs need a publisher") }
+        let outcomes = await publish(now.map(\.document.job), areStored: false)
+        for (entry, outcome) in zip(now, outcomes) { lines[entry.line].note(outcome) }
+    }
+
+    /// These jobs are safe whatever the broker answers.
+    private func publish(stored jobs: [Job]) async {
+        let outcomes = await publish(jobs, areStored: true)
+        // `try?`: the leader also finds jobs without a message by itself, as after a crash at this point. That only takes longer.
+        try? await store.publishLater(zip(jobs, outcomes).filter { $1 != .confirmed }.map(\.0.identity))
+    }
+
+    private func publish(_ jobs: [Job], areStored: Bool) async -> [AMQPPublishOutcome] {
+        if jobs.isEmpty { return [] }
+        guard let publisher else { preconditionFailure("immediate jobs need a publisher") }
         let time = WallClock.milliseconds
         var spans: [any Span] = []
-        let jobs = now.map { entry -> Job in
-            var job = entry.document.job
+        let messages = jobs.map { job -> AMQPMessage in
+            var job = job
             if let span = JobSpan.start(for: &job) { spans.append(span) }
-            return job
+            var message = job.message(publishedAt: time)
+            if areStored { message.properties.headers[JobHeader.stored] = .bool(true) }
+            return message
         }
-        let outcomes = await publisher.publish(jobs.map { $0.message(publishedAt: time) })
+        let outcomes = await publisher.publish(messages)
         for (span, outcome) in zip(spans, outcomes) { JobSpan.end(span, outcome) }
-        for (entry, outcome) in zip(now, outcomes) { lines[entry.line].note(outcome) }
+        return outcomes
     }
 
     // MARK: The database

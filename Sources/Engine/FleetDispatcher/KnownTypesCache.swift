@@ -50,7 +50,7 @@ final class KnownTypesCache: Sendable {
     func marks(of wanted: Set<JobType>) async throws -> KnownMarks {
         let types = try await types(for: wanted, toleratesAge: false)
         var known = KnownMarks()
-        known.subsystems = types.subsystems
+        known.types = types
         for type in wanted {
             let own = checking.withLock { $0.check.ownSchema(of: type) }
             let isRegistered = types.types.contains(type.name)

@@ -265,7 +265,7 @@ struct OrderedService: Sendable {
         // A message cannot name upstream jobs.
         case .conflict, .cycle, .upstreamNotAdded:
             let text =
-                "the key '\(entry.job.key)' belongs to a job with another type or payload; if this is meant to be another job, use a new key"
+                "the key '\(entry.job.key)' belongs to a job with another type, payload, subject or header; if this is meant to be another job, use a new key"
             verdicts.refusals.append((entry.delivery, Rejection(.conflict, text)))
         }
     }

@@ -183,7 +183,6 @@ final class JobAPI: WebPart {
             lines.allSatisfy(\.isSafe) ? .accepted : .multiStatus, Array(#"{"jobs":\#(jobs)}"#.utf8))
     }
 
-    private static let keyInUse = "the key already belongs to a job with another type or payload"
     private static let again =
         "the broker or the database is unreachable; send the same request again: jobs that were already enqueued do not run twice"
 
@@ -218,6 +217,9 @@ final class JobAPI: WebPart {
         {
             // It can be that of a job that was discarded before it ran, and so has left the key free.
             try call.caller.require(Grant("read", record.type))
+            if document.isForQueue, let reason = record.rejection {
+                throw EnqueueResult(document.job, .invalid, reason).problem
+            }
             return .json(.ok, record.document)
         }
         return try Self.response(line, document)
@@ -309,16 +311,27 @@ final class JobAPI: WebPart {
 
     /// The record of a job that the client has sent.
     ///
-    /// - Throws: a conflict if another job has taken the key while this one was in its queue.
+    /// - Throws: a conflict if this one was discarded before it ran, and another job has taken its key.
     private func record(of document: JobDocument, for caller: Caller) async throws -> JobRecord? {
         let (job, access) = (document.job, context.settings.access(of: caller))
         let found = try await retryingOnce { try await store.job(job.key, subsystem: job.type.subsystem, for: access) }
         guard let record = found.first else { return nil }
         if record.type == job.type.name, record.payload == document.payload { return record }
         if case .conflict = try await retryingOnce({ try await store.compareWithLedger([document]) })[0] {
-            throw EnqueueResult(key: job.key, type: job.type.name, status: .conflict, message: Self.keyInUse).problem
+            throw EnqueueResult(key: job.key, type: job.type.name, status: .conflict, message: Job.keyInUse).problem
         }
         return record
+    }
+}
+
+extension JobRecord {
+    /// Why no worker could run the job, if it was discarded for that before its first claim.
+    fileprivate var rejection: String? {
+        guard state == JobState.discarded.rawValue, claimedAt == nil,
+            let error = RawJSON(unchecked: errors).elements?.last,
+            Rejection.Reason(rawValue: error["code"]?.string ?? "") != nil
+        else { return nil }
+        return error["message"]?.string
     }
 }
 
@@ -331,7 +344,7 @@ extension RouteDescription {
 
     fileprivate static let enqueue = RouteDescription(
         "enqueue", .jobs,
-        "Enqueue one or more jobs, delayed jobs or schedules. The body is one job, or an object with the member `jobs`. The response comes when the broker has confirmed immediate jobs, and when delayed jobs and schedules are in the ledger. With `wait` (only for one job) it comes when the job has ended, and is the job's record.",
+        "Enqueue one or more jobs, delayed jobs or schedules. The body is one job, or an object with the member `jobs`. The response comes when they are in the ledger. With `wait` (only for one job) it comes when the job has ended, and is the job's record.",
         query: wait,
         body: .anyOf([.job, .schedule, .jobList]).with(
             "examples",

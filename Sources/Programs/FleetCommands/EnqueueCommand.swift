@@ -160,7 +160,7 @@ struct EnqueueCommand: AsyncParsableCommand {
         var line = JSONWriter()
         line.beginObject()
         line.member("type", type ?? "")
-        line.member("key", key ?? UUID().uuidString.lowercased())
+        line.member("key", key ?? UUID().uuidString.lowercased().filter { $0 != "-" })
         line.member("payload", json: text)
         if let runName { line.member("run", runName) }
         if let delay { line.member("delay_ms", delay.milliseconds) }

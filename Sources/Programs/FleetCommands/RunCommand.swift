@@ -15,8 +15,7 @@ struct RunCommand: AsyncParsableCommand {
     /// `gaia run list`
     struct List: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
-            commandName: "list", abstract: "List the runs, the newest first.",
-            discussion: "It does not count jobs that are still only in a queue.")
+            commandName: "list", abstract: "List the runs, the newest first.")
 
         @OptionGroup var settings: SettingsOptions
         @Option(help: "The start of the name.")

@@ -22,7 +22,9 @@ struct SchemaComparison {
         "type", "enum", "format", "minimum", "maximum", "maxLength", "items", "properties", "required",
         "additionalProperties",
     ])
-    private static let annotations: Set = ["$schema", "$id", "$comment", "title", "description", "default", "examples"]
+    private static let annotations: Set = [
+        "$schema", "$id", "$comment", "title", "description", "default", "examples", "x-gaia-free-headers",
+    ]
 
     /// - Parameter name: what the schemas describe. The text of each difference begins with it.
     init(_ old: JSONValue, _ new: JSONValue, of name: String) { compare(old, new, at: name) }

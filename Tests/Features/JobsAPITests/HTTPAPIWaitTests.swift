@@ -2,6 +2,7 @@ import FeatureTestKit
 import FleetModel
 import FleetStore
 import FleetTestKit
+import PostgresClient
 import TestSupport
 import Testing
 import WebTestKit
@@ -157,21 +158,19 @@ struct HTTPAPIWaitTests {
         gate.open()
     }
 
-    @Test("If another job takes the key while this one is in its queue, the wait ends with a conflict")
+    @Test("No other job can take the key of a job that waits in its queue")
     func takenKey() async throws {
         try await HTTPFleet.use(workers: 0) { fleet in
             async let waiting = fleet.post(#"{"type": "gaia.noop.v1", "key": "k", "payload": {}}"#, "?wait=60")
             try await eventually("the job in its queue") {
                 try await fleet.fleet.place.ready(in: "gaia.jobs.gaia") == 1
             }
-            try await fleet.fleet.place.withPool {
-                try await $0.script(#"select gaia.enqueue('gaia.noop.v1', '{"other": 1}', 'k')"#)
+            await #expect(throws: PostgresError.self) {
+                try await fleet.fleet.store.pool.script(#"select gaia.enqueue('gaia.noop.v1', '{"other": 1}', 'k')"#)
             }
             _ = try await fleet.fleet.store.cancel(JobIdentity(subsystem: "gaia", key: "k"), reason: "it has ended")
-            // This ends the wait early, in the same way as the timeout.
-            #expect(try await fleet.servers[0].process.stop(grace: .seconds(50)) == .exited(0))
             let answer = try await waiting
-            #expect(answer.isProblem(409, "another type or payload"), "\(answer)")
+            #expect((answer.status, answer.json["state"]) == (200, .string("cancelled")), "\(answer)")
         }
     }
 

@@ -80,17 +80,17 @@ struct JobHeadersTests {
     @Test("A pull worker gets the headers of the first job with a key, and its traceback stays in the record")
     func pulled() async throws {
         try await PullFleet.use { pull in
-            try await pull.enqueue("k") { $0.headers = ["tenant": "first"] }
+            try await pull.enqueue("k") { $0.headers = ["request-id": "first"] }
             let worker = try await pull.register("a")
             let job = try await worker.claim()
-            #expect(job["headers"]?["tenant"]?.string == "first")
+            #expect(job["headers"]?["request-id"]?.string == "first")
             try await pull.gaia(
-                "enqueue", "--type", "demo.greet.v1", "--key", "k", "--delay", "1ms", "--header", "tenant=second")
+                "enqueue", "--type", "demo.greet.v1", "--key", "k", "--delay", "1ms", "--header", "request-id=second")
             let traceback = String(repeating: "x", count: 9_000) + "ValueError"
             try await worker.send(
                 "fail", job: job, #", "kind": "permanent", "message": "no", "traceback": "\#(traceback)""#)
             let record = try #require(try await pull.fleet.job("k"))
-            #expect(JobHeaders.stored(record.headers) == ["tenant": "first"])
+            #expect(JobHeaders.stored(record.headers) == ["request-id": "first"])
             #expect(try RawJSON(record.errors).elements?.last?["traceback"]?.string == String(traceback.suffix(8_000)))
             #expect(try await pull.fleet.mailbox.reply("k").document["data"]?["error"]?["traceback"] == nil)
         }

@@ -452,10 +452,10 @@ struct OutageTests {
         }
     }
 
-    @Test("If the broker hangs, an enqueue over HTTP is 'unknown'. When it is sent again, the job runs once")
+    @Test("If the broker hangs, the ledger takes a job from HTTP, and the job runs once")
     func brokerSilent() async throws {
         try await use { servers, place in
-            try await TestFleet.use(place, durable: true, workers: 0) { fleet in
+            try await TestFleet.use(place, durable: true, workers: 0, dispatchers: 1) { fleet in
                 try await ProgramGroup.use(environment: place.environment) { programs in
                     _ = try await programs.serve("worker", "worker")
                     try await HTTPInProcess.use(place) { configuration in
@@ -475,17 +475,14 @@ struct OutageTests {
                             let said: Result<HTTPAnswer, any Error>
                             do {
                                 said = .success(
-                                    try await eventually("a request to get as far as the broker") {
+                                    try await eventually("the ledger to take a job") {
                                         let answer = try await post("during")
-                                        return answer.json["job"]?["status"] == .string("unknown") ? answer : nil
+                                        return answer.status == 503 ? nil : answer
                                     })
                             } catch { said = .failure(error) }
                             try servers.broker.resume()
                             let answer = try said.get()
-                            #expect(answer.isProblem(503) && answer.header("Retry-After") != nil, "\(answer)")
-                            try await eventually("the broker to take jobs again") {
-                                [200, 202].contains(try await post("during").status)
-                            }
+                            #expect([200, 202].contains(answer.status), "\(answer)")
                         }
                     }
                     for key in ["before", "during"] { #expect(try await fleet.mailbox.result(of: key).attempt == 1) }

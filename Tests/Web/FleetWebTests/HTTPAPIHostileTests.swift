@@ -256,7 +256,10 @@ struct HTTPAPIOutageTests {
     @Test("Without the broker only requests that need it get 'try again later'")
     func broker() async throws {
         let away = try AMQPConfiguration(url: "amqp://gaia:secret@\(Self.nowhere)/")
-        let expected = ["later": 202, "show": 404, "schedules": 200, "cancel": 200, "remove": 404, "health": 200]
+        let expected = [
+            "now": 202, "many": 202, "later": 202, "show": 404, "schedules": 200, "cancel": 200, "remove": 404,
+            "health": 200,
+        ]
         // The broker and the database have the same limit.
         try await withRisingLimit(from: .milliseconds(200), until: "the database to answer") { limit in
             try await Isolated.use { place in
@@ -268,11 +271,9 @@ struct HTTPAPIOutageTests {
                 } _: { address in
                     try await HTTPClient.use { answers = try await ask(address, $0) }
                 }
-                guard !expected.keys.contains(where: { answers[$0]?.status == 503 }),
-                    answers["now"]?.json["job"]?["status"] == .string("failed")
-                else { return false }
+                guard !expected.keys.contains(where: { answers[$0]?.status == 503 }) else { return false }
                 for (what, status) in expected { #expect(answers[what]?.status == status, "\(what)") }
-                for what in ["now", "many", "wait", "show and wait"] {
+                for what in ["wait", "show and wait"] {
                     let answer = try #require(answers[what])
                     #expect(answer.isProblem(503) && answer.header("Retry-After") != nil, "\(what): \(answer)")
                 }
@@ -281,7 +282,7 @@ struct HTTPAPIOutageTests {
                     for key in ["later", "now", "wait"] {
                         states.append(try await store.job(key, subsystem: "test").first?.state)
                     }
-                    #expect(states == ["scheduled", nil, nil])
+                    #expect(states == ["scheduled", "queued", nil])
                 }
                 return true
             }

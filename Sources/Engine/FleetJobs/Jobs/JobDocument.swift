@@ -47,7 +47,10 @@ public struct JobDocument: Sendable, Equatable {
     /// Whether the job can be published to its subsystem's queue. One with a priority or a group goes to the ledger instead. There
     /// it is checked against the mode, keeps its order, and does not wait behind the jobs in the broker. So does one with an
     /// expiry, because the leader cannot end a job that is only in a queue.
-    package var isDirect: Bool { isImmediate && !job.needsBacklog && job.expiry == nil }
+    package var isForQueue: Bool { isImmediate && !job.needsBacklog && job.expiry == nil }
+
+    /// Whether the job can be published before the ledger has it. A run must know all its jobs, or it could end too early.
+    package var isDirect: Bool { isForQueue && job.run == nil }
 
     /// What is wrong with the options of the job, also in combination with `after` and `cron`, or nil.
     package var flawInOptions: String? {

@@ -8,7 +8,7 @@ public struct JobGroup: Sendable, Equatable {
         case skip
     }
 
-    /// Lets a job replace the debounced job that waits in its group, if that has the same type and subject. The callers of both get
+    /// Lets a job replace the debounced job that waits in its group, if that has the same type, subject and headers. Both callers get
     /// the result of the job that runs.
     public struct Debounce: Sendable, Equatable {
         /// The job starts when no later one has arrived for this time.

@@ -40,6 +40,7 @@ public struct JobOptions: Sendable, Equatable {
     public var correlationID: String?
     /// Texts that travel beside the payload, such as `["tenant": "acme"]`. Handlers and middleware read them in ``JobContext/headers``.
     /// A job can have 32, with 4,096 bytes in all. A name has ASCII letters, digits, `-`, `_` and `.`. A child does not inherit them.
+    /// The same key with other headers is a conflict, except for those of ``JSONSchema/withFreeHeaders(_:)``.
     public var headers: [String: String]
 
     /// Creates options. They are checked when the job is sent.

@@ -20,7 +20,16 @@ package struct RequestDependencies {
     /// - Parameter documents: nil for a job that is invalid.
     package init(_ documents: [JobDocument?]) {
         jobs = documents.map { $0?.cron == nil ? $0?.job.identity : nil }
-        stored = Set(zip(documents, jobs).compactMap { $0?.isDirect == false ? $1 : nil })
+        var stored = Set(zip(documents, jobs).compactMap { $0?.isDirect == false ? $1 : nil })
+        // Only the ledger knows in which headers the jobs of a type are free to differ.
+        if documents.contains(where: { $0?.job.headers.isEmpty == false }) {
+            var headers: [JobIdentity: [String: String]] = [:]
+            for case (let document?, let job?) in zip(documents, jobs) {
+                let earlier = headers.updateValue(document.job.headers, forKey: job)
+                if let earlier, earlier != document.job.headers { stored.insert(job) }
+            }
+        }
+        self.stored = stored
         for (line, document) in documents.enumerated() {
             for upstream in document?.after ?? [] {
                 guard let job = JobIdentity(upstream.job) else { continue }

@@ -149,7 +149,7 @@ extension RawJSON {
 /// What the fleet knows about the types of some jobs, as far as the grants for their names depend on it.
 package struct KnownMarks: Sendable {
     package var byType: [JobType: PayloadMarks] = [:]
-    package var subsystems: Set<String> = []
+    package var types = KnownTypes()
 
     package init() {}
 }

@@ -42,7 +42,8 @@ with arrived as materialized (
 ), repeated as (
     update gaia.job set message_seen_at = null
     from (select * from arrived where refusal is null and (subsystem, key) not in (select subsystem, key from inserted)) repeat
-    where job.subsystem = repeat.subsystem and job.key = repeat.key and job.type = repeat.type
+    where job.subsystem = repeat.subsystem and job.key = repeat.key
+      and gaia.has_same_envelope(job, repeat.type, repeat.subject, repeat.headers::jsonb)
       and job.payload_hash = gaia.text_hash(repeat.payload) and gaia.is_takeable(job)
     returning job.subsystem, job.key
 )

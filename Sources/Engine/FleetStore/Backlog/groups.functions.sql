@@ -113,7 +113,7 @@ begin
     return true;
 end $$;
 
--- Among the waiting debounced jobs with the same group, type and subject, keeps the latest and marks the others 'replaced'. The latest
+-- Among the waiting debounced jobs with the same group, type, subject and headers, keeps the latest and marks the others 'replaced'. That
 -- then waits for its `debounce` time, but no longer than `debounce_max` after the first of those jobs arrived.
 create or replace function gaia.debounce(the_subsystem text, groups text[], arrived text[]) returns void
 language plpgsql as $$
@@ -127,7 +127,8 @@ begin
         cross join lateral (
             select ctid as row_id, * from gaia.backlog where group_name = name and subsystem = the_subsystem and is_replaceable offset 0
         ) entry
-        window same as (partition by group_name, type, subject)
+        window same as (partition by group_name, type, subject, (
+            select gaia.identifying_headers(job.type, job.headers) from gaia.job_by_key(entry.subsystem, entry.key) job))
     )
     update gaia.backlog
     -- If an earlier job commits late, the latest job can be 'ready' already. It now gets a lower `turn`, which its lane's `head` may have

@@ -92,7 +92,7 @@ package struct Ownership: Sendable, Equatable {
     package let wait: Duration?
     /// `gaia.job.revisions`: what changes the idempotency keys of the job and its steps.
     package let revisions: RawJSON?
-    /// Those of the stored job. A repeat's message can have others.
+    /// Those of the stored job. A repeat's message can have another request id, for example.
     package let headers: [String: String]
     /// Why the job was cancelled, if it runs only to undo its steps.
     package let undoReason: String?
@@ -242,6 +242,7 @@ extension FleetStore {
             subsystems: requests.map { $0.job.type.subsystem }, keys: requests.map { $0.job.key },
             types: requests.map { $0.job.type.name }, payloads: requests.map { $0.payload },
             replyTos: requests.map { $0.job.replyTo }, correlationIDs: requests.map { $0.job.correlationID },
+            subjects: requests.map { $0.job.subject }, headers: requests.map { JobHeaders.text($0.job.headers) },
             worker: owner.worker, epoch: owner.epoch, recheck: Self.recheckAfter)
         return Self.answers(to: requests, in: try await lockingJobs(query)) { row, _ in
             switch row.verdict {

@@ -10,7 +10,8 @@ extension FleetStore {
     package func refuse(_ message: RejectedMessage, worker: String) async throws -> (result: JobResult, isNew: Bool)? {
         let job = message.identity
         let refuse = SQL.refuse(
-            subsystem: job.subsystem, key: job.key, type: message.type, payloads: message.payloads,
+            subsystem: job.subsystem, key: job.key, type: message.type, subject: message.subject,
+            headers: JobHeaders.text(message.headers), payloads: message.payloads,
             payloadBytes: Int64(clamping: message.bytes), error: message.failure.document(attempt: 0, worker: worker),
             replyTo: message.replyTo, correlationID: message.correlationID)
         let lock = SQL.lockJob(subsystem: job.subsystem, key: job.key)

@@ -1,7 +1,7 @@
 -- Statements for a worker that could not claim a job, and for one that is running a job. The claim itself is in the folder States.
 
 -- name: classify :many
--- null: @reply_tos[], @correlation_ids[], type, state, attempt, finished_at, output, error
+-- null: @reply_tos[], @correlation_ids[], @subjects[], @headers[], type, state, attempt, finished_at, output, error
 -- Finds out why a worker could not claim these jobs. If a job already runs or still waits, we store the delivery's reply queue in
 -- gaia.waiter, and add a scheduled row that can deliver the job again. The worker can then acknowledge the delivery. We lock the job, so
 -- either its completion sees the new waiter, or we see the completion.
@@ -9,13 +9,15 @@
 -- @recheck_ms: when the leader checks a running job again.
 with arrived as (
     select *
-    from unnest(@subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @reply_tos::text[], @correlation_ids::text[])
-        as given (subsystem, key, type, payload, reply_to, correlation_id)
+    from unnest(
+        @subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @reply_tos::text[], @correlation_ids::text[],
+        @subjects::text[], @headers::text[]
+    ) as given (subsystem, key, type, payload, reply_to, correlation_id, subject, headers)
 ), seen as (
     select job.subsystem, job.key, job.type, state, attempt, finished_at, output, errors, worker, epoch, not_before,
         arrived.reply_to, arrived.correlation_id,
         case
-            when job.type <> arrived.type or case
+            when not gaia.has_same_envelope(job, arrived.type, arrived.subject, arrived.headers::jsonb) or case
                 when details_removed then not gaia.repeats_removed(job.type, erased, payload_hash, arrived.payload)
                 else coalesce(payload_hash <> gaia.text_hash(arrived.payload), job.payload <> arrived.payload) end
             then 'conflict'
@@ -154,7 +156,7 @@ select count(*) from freed;
 select from gaia.job where subsystem = @subsystem and key = @key for no key update;
 
 -- name: refuse :optional
--- null: @payloads, @reply_to, @correlation_id, output, error
+-- null: @subject, @headers, @payloads, @reply_to, @correlation_id, output, error
 -- Handles a message that no worker can run, because its payload is invalid or its type has no handler. If the message belongs to a stored
 -- job, we discard that job; otherwise it would stay queued forever. We leave the job as it is if another claim owns it, if it is not due,
 -- or if it is a different job with the same key.
@@ -166,7 +168,7 @@ with seen as materialized (
             else 'ours'
         end as verdict
     from gaia.job
-    where job.subsystem = @subsystem and job.key = @key and job.type = @type
+    where job.subsystem = @subsystem and job.key = @key and gaia.has_same_envelope(job, @type, @subject, @headers::text::jsonb)
       and case when job.details_removed
         then exists (select from unnest(@payloads::text[]) given where gaia.repeats_removed(job.type, job.erased, job.payload_hash, given))
         else job.payload = any (@payloads::text[]) or @payloads::text[] is null and octet_length(job.payload) = @payload_bytes::int8

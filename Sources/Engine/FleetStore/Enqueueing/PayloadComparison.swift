@@ -4,7 +4,7 @@ import PostgresClient
 /// A stored job that has the same key as a requested one.
 struct ExistingJob: Sendable {
     let state: JobState
-    /// Whether its type and the content of its payload are the same.
+    /// Whether the requested job is a repeat: `gaia.has_same_envelope` holds, and the payloads have the same content.
     let isSame: Bool
     /// Its payload, if the text differs. Empty if retention has removed it, and the content differs.
     let payload: String?
@@ -39,7 +39,7 @@ extension FleetStore {
         var answers = try await question(requests)
         let conflicts = answers.indices.filter { if case .conflict = answers[$0] { true } else { false } }
         if conflicts.isEmpty { return answers }
-        let existing = try await existingJobs(conflicts.map { (requests[$0].job, requests[$0].payload) })
+        let existing = try await existingJobs(conflicts.map { (requests[$0].job, requests[$0].payload, nil) })
         var retries: [(index: Int, request: ClaimRequest)] = []
         var free: [JobIdentity] = []
         for (index, job) in zip(conflicts, existing) {
@@ -67,17 +67,18 @@ extension FleetStore {
         return answers
     }
 
-    /// For each job, the stored one with the same key, or nil.
-    func existingJobs(_ jobs: [(job: Job, payload: String)]) async throws -> [ExistingJob?] {
+    /// For each job, the stored one with the same key, or nil. A job with a `sender` gets only the answer that this sender may know.
+    func existingJobs(_ jobs: [(job: Job, payload: String, sender: String?)]) async throws -> [ExistingJob?] {
         if jobs.isEmpty { return [] }
         var existing = [ExistingJob?](repeating: nil, count: jobs.count)
         let query = SQL.compare(
             subsystems: jobs.map { $0.job.type.subsystem }, keys: jobs.map { $0.job.key },
-            types: jobs.map { $0.job.type.name }, payloads: jobs.map(\.payload))
+            types: jobs.map { $0.job.type.name }, payloads: jobs.map(\.payload), subjects: jobs.map(\.job.subject),
+            headers: jobs.map { JobHeaders.text($0.job.headers) }, senders: jobs.map(\.sender))
         for row in try await pool.execute(query) {
             let index = Int(row.position) - 1
             let isSame =
-                row.sameType
+                row.canBeSame
                 && (row.repeatsErased || row.payload.map { RawJSON.areSame($0, jobs[index].payload) } ?? true)
             existing[index] = ExistingJob(
                 state: try JobState(stored: row.state), isSame: isSame, payload: row.payload, isFree: row.isFree,

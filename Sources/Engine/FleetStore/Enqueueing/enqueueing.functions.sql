@@ -236,7 +236,10 @@ begin
             hint = format('use another key for this job; to repeat the job of another producer, you need the grant read:%s', type);
     end if;
     begin
-        is_same := existing.type = type and case
+        -- gaia.fan_out sets gaia.inherits_subject.
+        is_same := gaia.has_same_envelope(
+            existing, type, subject, headers, current_setting('gaia.inherits_subject', true) is not distinct from 'true'
+        ) and case
             when existing.details_removed then gaia.repeats_removed(type, existing.erased, existing.payload_hash, payload::text)
             when existing.erased then gaia.repeats_erased(type, existing.payload, payload::text) else existing.payload::jsonb = payload end;
     exception when data_exception then

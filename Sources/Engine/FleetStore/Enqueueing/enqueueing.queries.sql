@@ -6,21 +6,24 @@
 -- null: @debounces_ms[], @debounces_max_ms[], @runs[], @expires_ats[], @headers[]
 -- Stores new jobs, each with a row in gaia.scheduled_job. Skips a job if its key is taken, if it would expire during its delay, or if it
 -- has a priority or a group but its subsystem is not in the mode 'fair'.
--- A 0 in @attempts_max means the type's own limit.
+-- A 0 in @attempts_max means the type's own limit. A job with @is_published is 'queued' instead, and the caller publishes its message.
 with wanted as (
     select * from unnest(
         @subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @reply_tos::text[], @correlation_ids::text[],
         @subjects::text[], @traceparents::text[], @producers::text[], @attempts_max::int4[], @delays_ms::int8[], @deadlines_ms::int8[],
         @backoffs::text[], @priorities::int4[], @groups::text[], @group_skips::bool[], @debounces_ms::int8[], @debounces_max_ms::int8[],
-        @runs::text[], @expires_ats::timestamptz[], @expires_in_delay::bool[], @headers::text[]
+        @runs::text[], @expires_ats::timestamptz[], @expires_in_delay::bool[], @headers::text[], @is_published::bool[]
     ) with ordinality as given (
         subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, producer, attempts_max, delay_ms, deadline_ms,
-        backoff, priority, group_name, group_skips, debounce_ms, debounce_max_ms, run, expires_at, expires_in_delay, headers, number)
+        backoff, priority, group_name, group_skips, debounce_ms, debounce_max_ms, run, expires_at, expires_in_delay, headers,
+        is_published, number)
     where (priority = 0 and group_name is null or gaia.is_fair(subsystem)) and not expires_in_delay
 ), made as (
     select subsystem, key, not_before from gaia.insert_jobs(array(
         select gaia.new_job(
-            subsystem, key, type, payload, state => 'scheduled', not_before => now() + gaia.from_ms(delay_ms),
+            subsystem, key, type, payload, state => case when is_published then 'queued' else 'scheduled' end,
+            not_before => case when not is_published then now() + gaia.from_ms(delay_ms) end,
+            queued_at => case when is_published then now() end,
             payload_hash => gaia.text_hash(payload), reply_to => reply_to, correlation_id => correlation_id, subject => subject,
             traceparent => traceparent, producer => producer, run => run, attempts_max => attempts_max, backoff => backoff,
             deadline => gaia.from_ms(deadline_ms), expires_at => expires_at, priority => priority, group_name => group_name,
@@ -39,13 +42,22 @@ with wanted as (
     from (
         -- Finds each new job's position in the input arrays. We group instead of joining, because a join could take quadratic time.
         select subsystem, key, max(not_before) as not_before, max(number) as number
-        from (select *, null::int8 as number from made union all select subsystem, key, null, number from wanted) both_lists
+        from (
+            select *, null::int8 as number from made union all select subsystem, key, null, number from wanted where not is_published
+        ) both_lists
         group by subsystem, key having count(*) = 2
     ) numbered
     order by subsystem, key
     on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason
 )
 select subsystem, key from made;
+
+-- name: publishLater :count
+-- Leaves it to the leader to publish these jobs, which `SQL.schedule` has stored as 'queued'. We skip those that a worker has claimed.
+select gaia.publish_now(subsystem, key)::text as _scheduled
+from (select * from unnest(@subsystems::text[], @keys::text[]) as given (subsystem, key) order by subsystem, key) given, lateral (
+    select from gaia.job where subsystem = given.subsystem and key = given.key and claimed_at is null for no key update skip locked
+) locked;
 
 -- name: reservePlaces :count
 -- Puts the jobs that `SQL.schedule` has just added at the end of their groups. Run it last in the same transaction.
@@ -79,10 +91,12 @@ select number, type, state, attempt, finished_at, output, gaia.result_error(erro
 select gaia.free_keys(@subsystems, @keys) as freed;
 
 -- name: compare :many
--- null: payload
+-- null: @subjects[], @headers[], @senders[], payload
 -- Compares new jobs with the stored jobs that have the same keys. If two payloads differ as text, we return the stored one, so that the
 -- caller can compare them as JSON. `is_free` means that the stored job was discarded before it ran, so its key can be reused.
-select given.position, job.state, job.type = given.type as same_type,
+select given.position, job.state,
+    gaia.has_same_envelope(job, given.type, given.subject, given.headers::jsonb)
+        and gaia.token_can_compare(job, given.sender) is not false as can_be_same,
     case when details_removed then case when not gaia.repeats_removed(job.type, erased, payload_hash, given.payload) then '' end
         -- A job from SQL has no hash until its payload is normalised.
         when not coalesce(payload_hash = gaia.text_hash(given.payload), job.payload = given.payload) then job.payload
@@ -91,6 +105,6 @@ select given.position, job.state, job.type = given.type as same_type,
     -- False if somebody changed the payload by hand.
     details_removed or coalesce(payload_hash = gaia.text_hash(job.payload), true) as is_sound,
     case when erased and not details_removed then gaia.repeats_erased(job.type, job.payload, given.payload) else false end as repeats_erased
-from unnest(@subsystems::text[], @keys::text[], @types::text[], @payloads::text[])
-    with ordinality as given (subsystem, key, type, payload, position),
+from unnest(@subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @subjects::text[], @headers::text[], @senders::text[])
+    with ordinality as given (subsystem, key, type, payload, subject, headers, sender, position),
     gaia.job_by_key(given.subsystem, given.key) job;

@@ -7,7 +7,8 @@
 -- null: debounce_ms, debounce_max_ms, replaced_by, run, traceparent, wait, ends_as, headers
 -- All columns of one job. Without @subsystem, we look in all subsystems.
 select subsystem, key, type, job.state, attempt, attempts_max, token, coalesce(worker.name, '#' || job.worker) as worker,
-    job.worker as worker_id, job.release, payload, headers::text as headers, reply_to, correlation_id, subject, producer, created_at,
+    job.worker as worker_id, job.release, payload, case when not details_removed then headers::text end as headers,
+    reply_to, correlation_id, subject, producer, created_at,
     nullif(not_before, 'infinity') as not_before, gaia.to_ms(deadline) as deadline_ms, deadline_at,
     case when claimed_at is null and finished_at is null then expires_at end as expires_at,
     nullif(queued_at, '-infinity') as queued_at, job.started_at,

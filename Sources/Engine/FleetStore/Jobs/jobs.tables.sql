@@ -62,7 +62,7 @@ create table gaia.job (
     payload text not null,
     -- SHA-256 of the payload, to compare repeats. Null until the payload is normalised; until then nobody can claim the job.
     payload_hash bytea,
-    -- Null if it has none. A repeat with other headers is the same job, and does not change them.
+    -- Null if it has none. A repeat must agree in the gaia.identifying_headers. With `details_removed`, these are gaia.hashed_headers.
     headers gaia.headers,
     reply_to gaia.short_string,
     correlation_id gaia.short_string,

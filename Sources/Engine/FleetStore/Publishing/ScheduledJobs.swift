@@ -197,7 +197,9 @@ extension FleetStore {
 
     /// Adds jobs. Those that are due now join their groups in this order. A batch can contain a key twice: the second job is a
     /// duplicate or a conflict.
-    package func schedule(_ requests: [JobDocument]) async throws -> [ScheduleAnswer] {
+    ///
+    /// - Parameter isPublishing: whether the caller publishes the new jobs that are `JobDocument.isForQueue`. The leader publishes all others.
+    package func schedule(_ requests: [JobDocument], isPublishing: Bool = false) async throws -> [ScheduleAnswer] {
         if requests.isEmpty { return [] }
         var first: [JobIdentity: Int] = [:]
         for (index, request) in requests.enumerated() where first[request.job.identity] == nil {
@@ -208,11 +210,11 @@ extension FleetStore {
         // A job that is written in the second round would lose its place in its group.
         let grouped = unique.filter { $0.job.group != nil }.map(\.job.identity)
         if grouped.count > 1 { _ = try await freeKeys(of: grouped) }
-        var made = try await write(unique, &undone)
+        var made = try await write(unique, isPublishing, &undone)
         let known = unique.map(\.job.identity).filter { !made.contains($0) && undone[$0] == nil }
         if try await freeKeys(of: known) > 0 {
             undone = [:]
-            made.formUnion(try await write(unique.filter { !made.contains($0.job.identity) }, &undone))
+            made.formUnion(try await write(unique.filter { !made.contains($0.job.identity) }, isPublishing, &undone))
         }
         let isMade = requests.enumerated().map { index, request in
             made.contains(request.job.identity) && first[request.job.identity] == index
@@ -244,7 +246,7 @@ extension FleetStore {
     /// - Parameter undone: gets the jobs that were deleted again in the same transaction, and why.
     /// - Returns: the jobs that were added.
     private func write(
-        _ requests: [JobDocument], _ undone: inout [JobIdentity: ScheduleAnswer]
+        _ requests: [JobDocument], _ isPublishing: Bool, _ undone: inout [JobIdentity: ScheduleAnswer]
     ) async throws -> Set<JobIdentity> {
         let waiting = requests.filter { !$0.after.isEmpty }
         let named = Set(waiting.flatMap(\.after).compactMap { JobIdentity($0.job) })
@@ -262,23 +264,30 @@ extension FleetStore {
         let reserve: PostgresQuery<Int> =
             grouped.isEmpty ? .skipped(0) : SQL.reservePlaces(subsystems: grouped.subsystems, keys: grouped.keys)
         let (added, cyclic, withdrawn) = try await lockingJobs(
-            Self.scheduling(requests).and(wait, withdraw).before(reserve))
+            Self.scheduling(requests, isPublishing).and(wait, withdraw).before(reserve))
         for job in cyclic { undone[job] = .cycle }
         for job in withdrawn { undone[job] = .upstreamNotAdded }
         return Set(added).subtracting(undone.keys)
     }
 
+    /// Leaves it to the leader to publish jobs that the caller of ``schedule(_:isPublishing:)`` could not publish.
+    package func publishLater(_ jobs: [JobIdentity]) async throws {
+        if jobs.isEmpty { return }
+        try await pool.execute(SQL.publishLater(subsystems: jobs.subsystems, keys: jobs.keys))
+    }
+
     /// Compares these jobs with the stored ones, without writing anything: duplicate, conflict, or nil if the key is free. A key
     /// is also free if its job was discarded before it ran.
     package func compareWithLedger(_ documents: [JobDocument]) async throws -> [ScheduleAnswer?] {
-        try await existingJobs(documents.map { ($0.job, $0.payload) }).map { stored -> ScheduleAnswer? in
+        try await existingJobs(documents.map { ($0.job, $0.payload, $0.job.producer) }).map {
+            stored -> ScheduleAnswer? in
             guard let stored else { return nil }
             if stored.isSame { return .duplicate(stored.state) }
             return stored.isFree ? nil : ScheduleAnswer.conflict
         }
     }
 
-    private static func scheduling(_ requests: [JobDocument]) -> PostgresQuery<[JobIdentity]> {
+    private static func scheduling(_ requests: [JobDocument], _ isPublishing: Bool) -> PostgresQuery<[JobIdentity]> {
         SQL.schedule(
             subsystems: requests.map { $0.job.type.subsystem }, keys: requests.map { $0.job.key },
             types: requests.map { $0.job.type.name }, payloads: requests.map { $0.payload },
@@ -292,6 +301,7 @@ extension FleetStore {
             debounces: requests.map { $0.job.group?.debounce?.quietTime },
             debouncesMax: requests.map { $0.job.group?.debounce?.delayMax }, runs: requests.map { $0.job.run },
             expiresAts: requests.map { $0.job.expiry.map { PostgresTimestamp(milliseconds: $0.time) } },
-            expiresInDelay: requests.map(\.expiresInDelay), headers: requests.map { JobHeaders.text($0.job.headers) })
+            expiresInDelay: requests.map(\.expiresInDelay), headers: requests.map { JobHeaders.text($0.job.headers) },
+            isPublished: requests.map { isPublishing && $0.isForQueue })
     }
 }

@@ -145,7 +145,8 @@ begin
         update gaia.signal set payload = null where key = any (keys) and subsystem = the_subsystem
     )
     update gaia.job
-    set details_removed = true, payload = '', headers = null, output = null, progress = null,
+    set details_removed = true, payload = '', output = null, progress = null,
+        headers = case when headers is not null or not erased then gaia.hashed_headers(type, headers) end,
         steps = 0, steps_started = 0, step_bytes = 0,
         kept_as = 'succeeded', kept_from = finished_at, reviews = 0,
         -- If a feature such as Memory has already blanked the payload, only the stored hash still describes the original. So we keep it.

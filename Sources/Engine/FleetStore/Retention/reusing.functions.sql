@@ -55,7 +55,8 @@ begin
     end if;
     is_outdated := (locked.parent_subsystem, locked.parent_key) = (parent.subsystem, parent.key)
         and not locked.erased and not locked.details_removed;
-    is_same := case when is_outdated then locked.type = child ->> 'type' and gaia.is_same_json(locked.payload, child ->> 'payload') end;
+    is_same := case when is_outdated then gaia.is_same_json(locked.payload, child ->> 'payload') and gaia.has_same_envelope(
+        locked, child ->> 'type', coalesce(child ->> 'subject', parent.subject), child -> 'headers', not child ? 'subject') end;
     -- If a person has cancelled the child, that decision stands for the same job, but not for one with another payload.
     if gaia.why_ended(locked.state, locked.errors) = 'withdrawn' or is_outdated and not is_same and gaia.is_given_up(locked) then
         -- The job has done nothing. Its signals and waiters stay, because they were sent to its key.
@@ -70,6 +71,7 @@ begin
         -- The correction has kept this clean-up job, because a part of the old plan has run. It now cleans up after both plans.
         update gaia.job
         set payload = child ->> 'payload', sender = child ->> 'sender', headers = child -> 'headers',
+            subject = coalesce(child ->> 'subject', parent.subject),
             payload_hash = case when payload_hash is not null then gaia.text_hash(child ->> 'payload') end
         where subsystem = the_subsystem and key = the_key and not is_same;
         perform gaia.add_dependencies(the_subsystem, the_key, after);

@@ -177,7 +177,12 @@ begin
             using errcode = 'insufficient_privilege', hint = 'choose another';
     end if;
     -- A key with a slash could be that of another job's child. A group belongs to one subsystem, but a run belongs to the whole fleet.
-    if kind = 'key' and owner is null or owner = the_type then
+    if owner = the_type then
+        return;
+    -- Any other key is shared by the types of a subsystem, unless it is as random as those that our clients make.
+    elsif kind = 'key' and owner is null and (name ~ '^[0-9a-f]{32}$' or gaia.has_grant('enqueue', the_subsystem) or not exists (
+        select from gaia.job_type other where split_part(other.name, '.', 1) = the_subsystem and not gaia.has_grant('enqueue', other.name)))
+    then
         return;
     elsif (kind = 'group' or owner = the_subsystem) and gaia.has_grant('enqueue', the_subsystem) then
         return;

@@ -5,7 +5,7 @@
 --
 -- A job's *sender* is gaia.job.sender, or else its producer. These senders need grants, and all others are trusted:
 --
---   gaia http PRINCIPAL   a token that did not have the grant for all files: see `Caller.producer`
+--   gaia http PRINCIPAL   a token that did not have the grant for all files, or could not read the job: see `Caller.producer`
 --   sql ROLE              an application's database role
 
 -- Returns the grants that a sender has now. Null if we cannot know them, as for a token that was removed.
@@ -25,6 +25,22 @@ begin
     the_role := (select oid from pg_roles where 'sql ' || rolname = sender);
     return case when the_role is null then null when not gaia.needs_grants(pg_get_userbyid(the_role)) then '{*}'
         else array(select unnest(grants) from gaia.role_grant where pg_has_role(the_role, to_regrole(quote_ident(role)), 'usage')) end;
+end $$;
+
+-- Whether the sender of a new job may learn if the stored job with its key is the same. Otherwise a token could find out the payloads of
+-- others by repeating guesses, so its job is a conflict in any case. gaia.can_compare has the rule for database roles.
+create or replace function gaia.token_can_compare(job gaia.job, the_sender text) returns boolean
+language plpgsql stable strict as $$
+begin
+    if not starts_with(the_sender, 'gaia http ') or coalesce(job.sender, job.producer) = the_sender
+        -- Nothing is left to guess of a job that was erased completely.
+        or job.erased and job.producer is null and job.payload in ('{}', '') and job.subject is null
+    then
+        return true;
+    end if;
+    return exists (
+        select from unnest(gaia.sender_grants(the_sender)) held
+        where gaia.grant_covers(held, 'read', job.type) or gaia.grant_covers(held, 'work', job.type));
 end $$;
 
 -- Returns why the sender of a job cannot use KIND:NAME, or null if it can.

@@ -326,7 +326,18 @@ begin
         is_replacement := false;
         if exists (select from gaia.job where subsystem = child_subsystem and key = child ->> 'key') then
             is_replacement := gaia.make_room(parent, child, after);
+            -- Another attempt of the parent can have run in a worker with another token.
+            if exists (
+                select from gaia.job_by_key(child_subsystem, child ->> 'key') stored
+                where (stored.parent_subsystem, stored.parent_key) is distinct from (the_subsystem, the_key)
+                  and not gaia.token_can_compare(stored, child ->> 'sender') and not gaia.is_free(stored))
+            then
+                raise exception 'the key ''%'' belongs to another job of the subsystem %', child ->> 'key', child_subsystem
+                    using errcode = 'unique_violation', hint = 'if this is meant to be another job, use a new key';
+            end if;
         end if;
+        -- A parent with another subject can share this child, also one that stores it just now: see gaia.is_for_same_party.
+        perform set_config('gaia.inherits_subject', (not child ? 'subject')::text, true);
         if gaia.enqueue_after(
             after, child ->> 'type', child -> 'payload', child ->> 'key', '0', child ->> 'reply_to', child ->> 'correlation_id',
             coalesce(child ->> 'subject', parent.subject), coalesce((child ->> 'max_attempts')::integer, 0),
@@ -361,6 +372,7 @@ begin
               and the_step <> all (coalesce(planned_in, '{}'));
         end if;
     end loop;
+    perform set_config('gaia.inherits_subject', '', true);
     if next_key is not null and not gaia.add_dependencies(next_subsystem, next_key, children, is_by_parent => true) then
         raise exception '%/% would wait for itself', next_subsystem, next_key using errcode = 'invalid_parameter_value',
             hint = 'jobs that run before it must not wait for it';

@@ -164,7 +164,7 @@ extension WorkerCore {
             case .conflict(let type):
                 refuse(
                     arrival, .conflict,
-                    "the key '\(arrival.job.key)' already belongs to another \(type) job, with a different type or payload. "
+                    "the key '\(arrival.job.key)' already belongs to another \(type) job, with a different type, payload, subject or header. "
                         + "This job was not run. If it is meant to be another job, publish it again with a new key")
             case .needsFairMode:
                 let source = ". A priority can also come from the AMQP property 'priority'; for none, set it to 0"

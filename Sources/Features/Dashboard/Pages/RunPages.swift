@@ -95,7 +95,7 @@ extension DashboardPages {
             "Progress", aside: "\(run.progress)",
             """
             \(Self.bar(run))<p class='counts'>\(for: counts, { $0 })</p>
-            <p class='hint'>\(times) Jobs that are still only in a queue are not counted.</p>
+            <p class='hint'>\(times)</p>
             """)
     }
 

@@ -62,9 +62,9 @@ extension Features {
                 try caller.require(Grant("read", subsystem))
             }
         }
-        try caller.requireNames(of: document, parent: parent, subsystems: known.subsystems)
+        try caller.requireNames(of: document, parent: parent, known.types)
         try admit(payloadOf: document, from: caller, known)
-        return document.with { $0.producer = caller.producer }
+        return document.with { $0.producer = caller.producer(of: type) }
     }
 
     /// The part of the decision that depends on the payload.
@@ -167,11 +167,7 @@ extension OperationContext {
             check: settings.features.jobCheck,
             patience: .seconds(10))
         enqueuer.add(try await settings.features.definitions())
-        // A job without a delay would go to the broker.
-        let stored =
-            document.isDirect
-            ? JobDocument(job: document.job, payload: document.payload, delay: .milliseconds(1)) : document
-        let line = await enqueuer.enqueue([.success(stored)], producer: nil)[0]
+        let line = await enqueuer.enqueue([.success(document)], producer: nil)[0]
         guard line.isSafe else { throw line.problem }
         return line
     }
@@ -186,6 +182,7 @@ extension OperationContext {
         let own = try await settings.features.definitions().filter { $0.type == type }.map { JobTypeRecord($0).schema }
         let registered = try await store.schemas(of: type)
         var known = KnownMarks()
+        known.types = try await store.knownTypes()
         known.byType[type] = try PayloadMarks(schemas: own + registered)
         return known
     }

@@ -29,8 +29,8 @@ extension Caller {
     ///
     /// - Parameters:
     ///   - parent: the running job that enqueues or calls this one.
-    ///   - subsystems: those that the fleet knows.
-    func requireNames(of document: JobDocument, parent: Job?, subsystems: Set<String>) throws {
+    ///   - known: the fleet's subsystems and types.
+    func requireNames(of document: JobDocument, parent: Job?, _ known: KnownTypes) throws {
         let job = document.job
         for name in job.reservedNames where ownKey(name) != name && parent?.canGive(reserved: name) != true {
             throw Problem(
@@ -38,13 +38,22 @@ extension Caller {
                 "the name '\(name)' is reserved, because it begins with u-HASH-, cron/ or call/; choose another")
         }
         // The key of a schedule is only its name.
-        if document.cron == nil, job.key.firstPart != nil, parent?.canGiveKey(to: job, subsystems) != true {
+        if document.cron == nil, !isFree(keyOf: job, parent: parent, known) {
             try require("key", job.key, of: job.type, parent: parent)
         }
         if let group = job.group { try require(group: group.name, of: job.type, parent: parent) }
         if let run = job.run, ExactText(run) != parent?.run.map({ ExactText($0) }) {
             try require("run", run, of: job.type, parent: parent)
         }
+    }
+
+    /// Whether a key needs no grant, although it is none of the caller's own names.
+    private func isFree(keyOf job: Job, parent: Job?, _ known: KnownTypes) -> Bool {
+        if job.key.firstPart != nil { return parent?.canGiveKey(to: job, known.subsystems) == true }
+        // The types of a subsystem share the keys without a slash. So such a key could block a job that the caller cannot send.
+        let subsystem = job.type.subsystem
+        return job.key.isRandom || parent?.type.subsystem == subsystem || has(Grant("enqueue", subsystem))
+            || known.types.allSatisfy { !$0.hasPrefix("\(subsystem).") || has(Grant("enqueue", $0)) }
     }
 
     /// A group belongs to one subsystem. So a caller that can send all types of that subsystem shares it with no other type.
@@ -91,6 +100,9 @@ extension String {
     fileprivate var firstPart: String? {
         utf8.firstIndex(of: UInt8(ascii: "/")).map { String(decoding: utf8[..<$0], as: UTF8.self) }
     }
+
+    /// Whether it looks like a key that our clients make for a job without one.
+    fileprivate var isRandom: Bool { utf8.count == 32 && utf8.allSatisfy { "0123456789abcdef".utf8.contains($0) } }
 
     fileprivate var isReserved: Bool {
         let isOfPrincipal =

@@ -1,3 +1,4 @@
+import FleetModel
 import RootedFiles
 
 // The grants for the names that a job touches. Each has a pattern: an exact name, or a prefix followed by `*`. Names are compared by
@@ -12,7 +13,7 @@ extension GrantKind {
         .files("write-file", "Also put them, and send jobs that create, change or delete them.", isForReading: false),
         .names("credential", "Send jobs that use these credentials.", users: .onlyByName),
         .names("command", "Send jobs that run these commands.", users: .onlyByName),
-        .names("key", "Use keys with a '/', which can belong to the children of other jobs."),
+        .names("key", "Use keys that can belong to other types, or to the children of other jobs."),
         .names("group", "Use groups that jobs of other types can be in."),
         .names("run", "Add jobs to runs that others can use too."),
     ]
@@ -89,9 +90,12 @@ extension Caller {
 
     /// The producer of the jobs that it sends. If a job follows a symbolic link, its worker finds the caller's grants by this text: see
     /// senders.functions.sql. The ledger must not name a user, and has no grants of users, so their jobs follow no links.
-    package var producer: String {
-        (["gaia http"] + (hasAllFiles ? [] : [user == nil ? principal : "user"])).joined(separator: " ")
-    }
+    package var producer: String { hasAllFiles ? "gaia http" : namedProducer }
+
+    /// A caller that cannot read a type can repeat only its own jobs of that type. So these must name it, whatever its other grants are.
+    package func producer(of type: JobType) -> String { has(Grant("read", type.name)) ? producer : namedProducer }
+
+    private var namedProducer: String { "gaia http \(user == nil ? principal : "user")" }
 
     /// Whether no name of a job can be refused for lack of a grant.
     package var hasAllNames: Bool { GrantKind.ofNames.allSatisfy { has($0.whole) } }

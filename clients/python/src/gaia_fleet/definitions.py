@@ -33,6 +33,8 @@ class Rules(TypedDict, total=False):
     """A worker sets these schedules when it starts."""
     undo_on_failure: bool
     """A job that fails for good undoes its steps at once, and does not keep them for a retry."""
+    free_headers: Sequence[str]
+    """A repeat can differ in these headers, as it can in trace and request ids. Any other difference is a conflict."""
 
 
 class Definition:
@@ -42,6 +44,7 @@ class Definition:
         self.timeout = rules.get("timeout", timedelta(minutes=5))
         schedule = rules.get("schedule", ())
         self.schedules = list(schedule) if isinstance(schedule, Sequence) else [schedule]
+        self.free_headers = rules.get("free_headers", ())
         self._check_rules()
         self.signature = Signature(name, handler)
         # A plain decorator around an async function can return the coroutine, or run it in an event loop of its own.
@@ -67,6 +70,8 @@ class Definition:
             raise TypeError(f"the schedule of {name} must be a Schedule, such as Schedule('30 2 * * *'), or a list of them")
         if not isinstance(rules.get("backoff"), str | None):
             raise TypeError(f"the backoff of {name} must be a text, such as 'exponential 1s 10m'")
+        if not isinstance(self.free_headers, list | tuple) or not all(isinstance(one, str) for one in self.free_headers):
+            raise TypeError(f"the free_headers of {name} must be a list of names, such as ['sent-at']")
         if self.undo_on_failure and not self.repeatable:
             raise ValueError(f"{name} cannot undo steps, because it is not repeatable; use step_at_most_once in a repeatable job")
 
@@ -79,6 +84,8 @@ class Definition:
             found["backoff"] = backoff
         found["summary"] = (inspect.getdoc(self.handler) or "").partition("\n")[0][:500] or None
         found["schema"] = values.schema(self.signature.kind) | {"$defs": {"output": values.schema(self.signature.output)}}
+        if self.free_headers:
+            found["schema"]["x-gaia-free-headers"] = sorted(self.free_headers)
         return found
 
     def bind(self, job: object, arguments: Mapping[str, Any]) -> Callable[[], Any]:

@@ -67,7 +67,7 @@ class Handle(Generic[R]):
         found = self.record(wait=math.ceil(min(max(end - time.monotonic(), 0), 30)))
         record = found or {"state": "queued"}
         if self.sent and record.get("created_at") not in self._seen and self.sent.differs_from(record):
-            # Another job may have taken the key while this one was in the broker. If so, a repeat raises `key_conflict`.
+            # Another job can have taken the key, if this one was discarded before it ran. If so, a repeat raises `key_conflict`.
             self.fleet.connection.request("POST", "/v1/jobs", self.sent.document)
         if record["state"] == "succeeded":
             if (reason := record.get("output_error")) is not None:

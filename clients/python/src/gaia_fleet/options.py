@@ -80,7 +80,7 @@ class NewJob(Generic[R_co]):
 
     @property
     def is_direct(self) -> bool:
-        """Whether the fleet publishes it without storing it first. The same job can then be in the queue already."""
+        """Whether it goes straight to its queue. The same job can be there already, from a sender over AMQP."""
         names = ("delay_ms", "after", "priority", "group", "expires_at", "expires_in_ms")
         return not any(self.document.get(name) for name in names)
 

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any
 from urllib.parse import unquote
 
+from . import repeats
 from .connection import Connection
 from .errors import FleetError
 from .fleet import Fleet
@@ -24,10 +25,11 @@ class Sent(list[dict[str, Any]]):
         self.signals: list[tuple[str, str, Any]] = []
         """Each has the id of its job, its name, and its payload as JSON data."""
 
-    def add(self, job: dict[str, Any]) -> str:
+    def add(self, job: dict[str, Any], fleet: Fleet | None = None) -> str:
+        definition = fleet.definitions.get(job["type"]) if fleet else None
         for other in self:
             if NewJob(other).id == NewJob(job).id:
-                if NewJob(job).differs_from(other):
+                if not repeats.are_same(other, job, definition.free_headers if definition else ()):
                     raise AssertionError(f"two different jobs have the key '{job['key']}'")
                 return "duplicate"
         self.append(job)
@@ -41,7 +43,7 @@ Runner = Callable[[dict[str, Any], list[tuple[str, Any]], list[Upstream]], Upstr
 @contextmanager
 def collecting(fleet: Fleet, runner: Runner) -> Iterator[Sent]:
     """See `testing.recording`."""
-    recorder, real = _Recorder(runner), (fleet.connection, fleet._transactions)
+    recorder, real = _Recorder(fleet, runner), (fleet.connection, fleet._transactions)
     fleet.connection = fleet._transactions = recorder
     try:
         yield recorder.sent
@@ -53,9 +55,9 @@ def collecting(fleet: Fleet, runner: Runner) -> Iterator[Sent]:
 class _Recorder(Connection):
     """It refuses the same transactions as transaction.py, but allows any database, because tests often use SQLite."""
 
-    def __init__(self, runner: Runner) -> None:
+    def __init__(self, fleet: Fleet, runner: Runner) -> None:
         super().__init__(None, None)
-        self.sent, self.is_open, self._runner = Sent(), True, runner
+        self.sent, self.is_open, self._fleet, self._runner = Sent(), True, fleet, runner
         self._ends: dict[str, Upstream] = {}
         self._running = threading.RLock()  # All handles of a job share one run, also those of `result_async`.
 
@@ -75,7 +77,7 @@ class _Recorder(Connection):
         return {}
 
     def _accept(self, job: dict[str, Any]) -> dict[str, Any]:
-        if (status := self.sent.add(job)) != "duplicate" or "cron" in job:
+        if (status := self.sent.add(job, self._fleet)) != "duplicate" or "cron" in job:
             return {"status": status}
         return {"status": status, "job_state": self._record(NewJob(job).id, runs=False)["state"]}
 

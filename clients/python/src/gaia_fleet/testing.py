@@ -468,7 +468,7 @@ class _Job:
             if verb == "upstream":
                 return _upstream_jobs(self.upstream, body)
             if verb == "enqueue":
-                return {"jobs": [self.result.enqueued.add(job) for job in body["jobs"]], "enqueued_on": "test"}
+                return {"jobs": [self.result.enqueued.add(job, self.fleet) for job in body["jobs"]], "enqueued_on": "test"}
             if verb in ("lock", "permit", "spend") and body["name"] in self.refusals:
                 self.refusals.remove(body["name"])
                 raise FleetError(409, "lock_busy" if verb == "lock" else "limit_busy", f"'{body['name']}' is busy")

@@ -78,7 +78,7 @@ with claimer as materialized (
     -- gaia.insert_jobs has locked these jobs. So gaia.backlog_allows sees what the last holder of the lock has done.
     from (select * from arrived where (subsystem, key) not in (select subsystem, key from inserted)) known
     where job.subsystem = known.subsystem and job.key = known.key
-      and job.type = known.type and job.payload_hash = gaia.text_hash(known.payload)
+      and gaia.has_same_envelope(job, known.type, known.subject, known.headers::jsonb) and job.payload_hash = gaia.text_hash(known.payload)
       and (job.state = 'running' and job.worker = @worker and job.epoch = @epoch and job.token = known.lost_token
         -- Skip a job that has changed since this statement began. `job` is its newest version, but we would compare it with old
         -- versions of the workers and cancellations. The next claim gets the job.
