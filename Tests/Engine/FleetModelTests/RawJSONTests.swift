@@ -48,11 +48,15 @@ struct RawJSONTests {
     @Test("Strings and numbers are not changed", arguments: Sample.scalars + ["1e400", #""\ud800""#, "1.50"])
     func spelling(_ scalar: String) throws { #expect(try RawJSON(" \(scalar) ").text == scalar) }
 
-    @Test("Members are sorted by the bytes of their names, including the quotes")
+    @Test("Members keep their order. For a hash they are sorted by the bytes of their names, including the quotes")
     func order() throws {
-        #expect(
-            try RawJSON(#"{"a":1,"é":2,"a b":3,"a!":4,"\u0061.":5}"#).text
-                == #"{"\u0061.":5,"a b":3,"a!":4,"a":1,"é":2}"#)
+        let (given, sorted) = (
+            #"{"a":1,"é":2,"a b":3,"a!":4,"\u0061.":5}"#, #"{"\u0061.":5,"a b":3,"a!":4,"a":1,"é":2}"#
+        )
+        #expect(try RawJSON(given).text == given)
+        #expect(try RawJSON(given).sortedText == sorted)
+        #expect(try Set([RawJSON(given), RawJSON(sorted)]).count == 1)
+        #expect(throws: InvalidJSON.self) { try RawJSON(#"{"b":1,"a":2,"b":3}"#) }
     }
 
     @Test("It keeps its text in parameters and outputs, at any depth")

@@ -24,7 +24,7 @@ package enum CanonicalJSON {
 
     /// The canonical form of a JSON document.
     package static func text(of bytes: [UInt8]) throws(InvalidJSON) -> String {
-        try JSONNormalizer.text(of: bytes, isCanonical: true)
+        try JSONNormalizer.text(of: bytes, as: .canonical)
     }
 }
 
@@ -40,13 +40,20 @@ public struct InvalidJSON: Error, Sendable, Equatable, CustomStringConvertible {
 /// It is also the first check of foreign input, before a recursive decoder sees it. It rejects bytes that are not UTF-8, text
 /// that is not JSON, very deep nesting, and duplicate names in an object, which parsers treat differently.
 ///
-/// Members are written in the order of the input, and sorted at the end of the object if necessary. So an object that is already
-/// sorted is not copied again.
+/// Members are written in the order of the input. If the form asks for it, they are sorted at the end of the object.
 struct JSONNormalizer: JSONSink {
     typealias Failure = InvalidJSON
 
-    /// Whether to rewrite strings and numbers in their canonical spelling. Otherwise they are copied.
-    private let isCanonical: Bool
+    /// No form has white space.
+    enum Form {
+        case asGiven
+        /// Members are sorted by the bytes of their names.
+        case sorted
+        /// Members are sorted, and strings and numbers have their canonical spelling.
+        case canonical
+    }
+
+    private let form: Form
     private var output: [UInt8] = []
     /// Input that belongs at the end of the output. Copying it in long runs is much faster than copying each token.
     private var pending = UnsafeBufferPointer<UInt8>(start: nil, count: 0)
@@ -55,10 +62,12 @@ struct JSONNormalizer: JSONSink {
     /// Where the current string or number starts in the output.
     private var start = 0
 
-    private init(isCanonical: Bool) { self.isCanonical = isCanonical }
+    private var isCanonical: Bool { form == .canonical }
 
-    static func text(of bytes: [UInt8], isCanonical: Bool) throws(InvalidJSON) -> String {
-        var scanner = JSONScanner(JSONNormalizer(isCanonical: isCanonical), depthMax: CanonicalJSON.depthMax)
+    private init(_ form: Form) { self.form = form }
+
+    static func text(of bytes: [UInt8], as form: Form) throws(InvalidJSON) -> String {
+        var scanner = JSONScanner(JSONNormalizer(form), depthMax: CanonicalJSON.depthMax)
         scanner.sink.output.reserveCapacity(bytes.count)
         do throws(InvalidJSON) {
             try bytes.withUnsafeBufferPointer { bytes throws(InvalidJSON) in
@@ -159,7 +168,7 @@ struct JSONNormalizer: JSONSink {
         InvalidJSON("an object has the member \(String(decoding: output[name], as: UTF8.self)) twice")
     }
 
-    /// Sorts the members in `output[from...]` and writes them again, with commas and the closing brace.
+    /// Sorts the members in `output[from...]`, which finds duplicates. A sorted form writes them again, with commas and the closing brace.
     private mutating func reorder(_ members: [Member], from start: Int) throws(InvalidJSON) {
         let sorted: [Member]
         if isCanonical, !members.allSatisfy({ hasOrderOfBytes($0.name) }) {
@@ -171,6 +180,7 @@ struct JSONNormalizer: JSONSink {
         for (left, right) in zip(sorted, sorted.dropFirst()) where output[left.name].elementsEqual(output[right.name]) {
             throw duplicate(left.name)
         }
+        if form == .asGiven { return }
         var rewritten: [UInt8] = []
         rewritten.reserveCapacity(output.count - start)
         for (index, member) in sorted.enumerated() {

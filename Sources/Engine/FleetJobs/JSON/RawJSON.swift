@@ -9,8 +9,7 @@ import JSONText
 /// }
 /// ```
 ///
-/// Only two things change: white space is removed, and the members of objects are sorted by name, because many encoders write
-/// them in random order. The ledger stores payloads in this form.
+/// Only white space is removed, so the members of objects keep their order. The ledger stores payloads in this form.
 ///
 /// Use it for properties of parameters and outputs. It also works with other decoders and encoders, but they can round numbers.
 public struct RawJSON: Sendable, Hashable, CustomStringConvertible {
@@ -18,7 +17,7 @@ public struct RawJSON: Sendable, Hashable, CustomStringConvertible {
     public let text: String
 
     /// Reads a JSON document.
-    public init(_ bytes: [UInt8]) throws(InvalidJSON) { text = try JSONNormalizer.text(of: bytes, isCanonical: false) }
+    public init(_ bytes: [UInt8]) throws(InvalidJSON) { text = try JSONNormalizer.text(of: bytes, as: .asGiven) }
 
     /// Reads a JSON document.
     public init(_ text: String) throws(InvalidJSON) { try self.init(Array(text.utf8)) }
@@ -31,10 +30,16 @@ public struct RawJSON: Sendable, Hashable, CustomStringConvertible {
     /// The JSON text.
     public var description: String { text }
 
-    /// Compares the bytes of the texts.
-    public static func == (left: RawJSON, right: RawJSON) -> Bool { ExactText(left.text) == ExactText(right.text) }
-    /// Hashes the bytes of the text.
-    public func hash(into hasher: inout Hasher) { hasher.combine(ExactText(text)) }
+    /// Compares the bytes of the texts. The order of members makes no difference.
+    public static func == (left: RawJSON, right: RawJSON) -> Bool {
+        ExactText(left.text) == ExactText(right.text) || ExactText(left.sortedText) == ExactText(right.sortedText)
+    }
+
+    /// Hashes the bytes of the text. The order of members makes no difference.
+    public func hash(into hasher: inout Hasher) { hasher.combine(ExactText(sortedText)) }
+
+    /// The text for a hash: the members of each object are sorted. Text that is not valid JSON stays as it is.
+    package var sortedText: String { (try? JSONNormalizer.text(of: Array(text.utf8), as: .sorted)) ?? text }
 
     /// Whether two JSON texts mean the same, even if strings and numbers are spelled differently. False if one is not valid JSON.
     package static func areSame(_ left: String, _ right: String) -> Bool {

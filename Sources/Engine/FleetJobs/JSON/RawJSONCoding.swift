@@ -24,7 +24,7 @@ extension RawJSON: Codable {
             self.init(unchecked: String(Substring(text)))
         } else {
             let encoder = JSONEncoder()
-            encoder.outputFormatting = .withoutEscapingSlashes
+            encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes]
             try self.init(Array(encoder.encode(DecodedJSON(from: decoder))))
         }
     }

@@ -179,7 +179,7 @@ begin
     having count(*) > 0;
 end $$;
 
--- Enqueues the child job of a call, unless it exists. `child` describes it in JSON, with an optional key. Returns its subsystem and key,
+-- Enqueues the child job of a call, unless it exists. `child` is a gaia.child_document, with an optional key. Returns its subsystem and key,
 -- or in `flaw` why we refuse the call. If both `child_key` and `flaw` are null, the attempt no longer owns its job.
 -- With `is_again`, an operator has retried the caller, so a child that has failed runs again, with the payload of this call.
 create or replace function gaia.start_child(
@@ -220,7 +220,7 @@ begin
     cycle_flaw := format('%s/%s is this job or waits for it; call a job with another key', child_subsystem, child_key);
     flaw := case
         when callers.is_cycle then cycle_flaw
-        when child ->> 'type' = caller.type and child -> 'payload' = gaia.readable_json(caller.payload)::jsonb
+        when child ->> 'type' = caller.type and (child ->> 'payload')::jsonb = gaia.readable_json(caller.payload)::jsonb
             then 'the job calls itself, with the same type and payload, so it would never end; call another job, or use a loop of steps'
         when child ? 'debounce_ms' then 'a called job cannot be debounced, because it belongs to its caller; enqueue it instead'
         when callers.shares_group then 'the child is in the group of a job that waits for it, so it could never start; use another group'
@@ -235,7 +235,7 @@ begin
             where step.state in ('waiting', 'again') and (step.subsystem, step.key) <> (caller.subsystem, caller.key)
               and gaia.is_unfinished(step.subsystem, step.key)));
         if is_own then
-            perform gaia.check_payload_size(child -> 'payload');
+            perform gaia.check_payload_size((child ->> 'payload')::jsonb);
         end if;
         perform gaia.revive_child(caller, existing, child, is_again, is_own);
     end if;

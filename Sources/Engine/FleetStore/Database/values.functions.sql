@@ -49,6 +49,10 @@ exception when data_exception or program_limit_exceeded then
     return false;
 end $$;
 
+-- A job that a handler enqueues or calls. Its payload becomes a string, because jsonb would sort its members.
+create or replace function gaia.child_document(document json) returns jsonb
+language sql stable as $$ select document::jsonb || jsonb_build_object('payload', document ->> 'payload') $$;
+
 -- What an error records about the attempt that it ended: when that was claimed, and by which release.
 create or replace function gaia.claim_note(claimed_at timestamptz, release text) returns jsonb
 language sql stable as $$ select jsonb_strip_nulls(jsonb_build_object('claimed_at', gaia.time_text(claimed_at), 'release', release)) $$;

@@ -153,7 +153,7 @@ begin
                     'call a job with another key, or leave the key out', stored.child_subsystem, stored.child_key);
             else
                 select * into wait.child_subsystem, wait.child_key, flaw
-                from gaia.start_child(locked, the_name, value::jsonb, gaia.is_open_call(stored) is true);
+                from gaia.start_child(locked, the_name, gaia.child_document(value::json), gaia.is_open_call(stored) is true);
             end if;
             if flaw is not null or wait.child_key is null then
                 answer := case when flaw is null then 'stale' else 'invalid' end;

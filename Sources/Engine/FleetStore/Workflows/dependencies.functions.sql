@@ -229,15 +229,29 @@ begin
     return answer;
 end $$;
 
+-- A job that was just enqueued as jsonb has sorted members. This gives it the text of its sender, unless erasing has changed the payload.
+-- A text with more colons has a member twice, which no worker would accept.
+create or replace function gaia.keep_member_order(the_subsystem text, the_key text, given text) returns void
+language plpgsql as $$
+declare
+    sorted constant pg_catalog.text := given::jsonb::text;
+begin
+    if replace(given, ' ', '') <> replace(sorted, ' ', '')
+        and octet_length(given) - octet_length(replace(given, ':', '')) <= octet_length(sorted) - octet_length(replace(sorted, ':', '')) then
+        update gaia.job set payload = given where subsystem = the_subsystem and key = the_key and payload = sorted;
+    end if;
+end $$;
+
 -- Enqueues a job that is given as in the HTTP API, with the further member `traceparent`. The Swift and Python libraries call this in the
 -- application's transaction. One text is a parameter that every driver can pass unchanged. Answers and errors are those of gaia.enqueue.
 --   select gaia.enqueue_json('{"type": "api.request.v1", "key": "order-17", "payload": {"url": "http://…"}, "delay_ms": 5000}');
 create or replace function gaia.enqueue_json(document text) returns text
-language plpgsql as $$
+language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
     ms constant interval := '1 millisecond';
-    job record;
-    unknown_member text;
+    job pg_catalog.record;
+    unknown_member pg_catalog.text;
+    answer pg_catalog.text;
     delay interval;
 begin
     select * into job from jsonb_to_record(document::jsonb) as given (
@@ -255,18 +269,24 @@ begin
     -- gaia.enqueue counts a delay from the start of the transaction, which can be long ago.
     delay := coalesce(job.delay_ms, 0) * ms + case when job.delay_ms > 0 then clock_timestamp() - now() else '0' end;
     if job.after is null then
-        return gaia.enqueue(
+        answer := gaia.enqueue(
             job.type, job.payload, job.key, delay, job.reply_to, job.correlation_id, job.subject, coalesce(job.max_attempts, 0),
             job.deadline_ms * ms, job.backoff, coalesce(job.priority, 0), job."group", job.group_failure, job.debounce_ms * ms,
             job.debounce_max_ms * ms, job.run, job.expires_at, job.traceparent, job.headers);
+    else
+        answer := gaia.enqueue_after(
+            job.after, job.type, job.payload, job.key, delay, job.reply_to, job.correlation_id, job.subject, coalesce(job.max_attempts, 0),
+            job.deadline_ms * ms, job.backoff, coalesce(job.priority, 0), job."group", job.group_failure, job.debounce_ms * ms,
+            job.debounce_max_ms * ms, job.run, job.expires_at, job.traceparent, job.headers);
     end if;
-    return gaia.enqueue_after(
-        job.after, job.type, job.payload, job.key, delay, job.reply_to, job.correlation_id, job.subject, coalesce(job.max_attempts, 0),
-        job.deadline_ms * ms, job.backoff, coalesce(job.priority, 0), job."group", job.group_failure, job.debounce_ms * ms,
-        job.debounce_max_ms * ms, job.run, job.expires_at, job.traceparent, job.headers);
+    if answer = 'scheduled' then
+        perform gaia.keep_member_order(split_part(job.type, '.', 1), job.key, document::json ->> 'payload');
+    end if;
+    return answer;
 end $$;
 
--- Enqueues `jobs`, a JSON list, for the running parent job `the_key`. If `next_key` names a follow-up job, that job waits for them too.
+-- Enqueues `jobs`, a JSON list of gaia.child_document, for the running parent job `the_key`.
+-- If `next_key` names a follow-up job, that job waits for them too.
 -- A new job without a subject gets its parent's, so that they are erased together. One without a run joins its parent's, unless debounced.
 -- The new jobs wait until the parent succeeds or waits in a step. With `is_call`, or if the parent is undoing its steps, they do not.
 -- `the_step` names the innermost step in whose body the parent enqueues them, if there is one.
@@ -339,7 +359,7 @@ begin
         -- A parent with another subject can share this child, also one that stores it just now: see gaia.is_for_same_party.
         perform set_config('gaia.inherits_subject', (not child ? 'subject')::text, true);
         if gaia.enqueue_after(
-            after, child ->> 'type', child -> 'payload', child ->> 'key', '0', child ->> 'reply_to', child ->> 'correlation_id',
+            after, child ->> 'type', (child ->> 'payload')::jsonb, child ->> 'key', '0', child ->> 'reply_to', child ->> 'correlation_id',
             coalesce(child ->> 'subject', parent.subject), coalesce((child ->> 'max_attempts')::integer, 0),
             gaia.from_ms((child ->> 'deadline_ms')::bigint), child ->> 'backoff',
             coalesce((child ->> 'priority')::integer, 0), child ->> 'group', child ->> 'group_failure',
@@ -348,6 +368,7 @@ begin
             coalesce((child ->> 'expires_at')::timestamptz, now() + gaia.from_ms((child ->> 'expires_in_ms')::bigint)),
             headers => child -> 'headers'
         ) = 'scheduled' then
+            perform gaia.keep_member_order(child_subsystem, child ->> 'key', child ->> 'payload');
             update gaia.job
             set parent_subsystem = the_subsystem, parent_key = the_key, parent_created_at = parent.created_at,
                 producer = the_subsystem || '/' || the_key, traceparent = the_traceparent, sender = child ->> 'sender',

@@ -41,7 +41,8 @@ returning job.subsystem, job.key;
 -- null: @traceparent, @next_subsystem, @next_key, @step
 -- An attempt enqueues @jobs, which wait for @after. If @next_key is given, that job waits for them.
 select gaia.fan_out(
-    the_subsystem => @subsystem, the_key => @key, the_token => @token, the_traceparent => @traceparent, jobs => @jobs::jsonb,
+    the_subsystem => @subsystem, the_key => @key, the_token => @token, the_traceparent => @traceparent,
+    jobs => (select coalesce(jsonb_agg(gaia.child_document(job)), '[]') from json_array_elements(@jobs::text::json) job),
     after => @after::jsonb, next_subsystem => @next_subsystem, next_key => @next_key, is_always => @always, is_on_failure => @on_failure,
     the_step => @step);
 

@@ -89,7 +89,8 @@ extension ChangingOperation {
 
     package func perform(in context: OperationContext) async throws -> Answer {
         // A request can contain a secret, which must not reach the database's log.
-        var request = context.request(content: Digest.sha256(try PayloadCoding.encode(self)))
+        var request = context.request(
+            content: Digest.sha256(RawJSON(unchecked: try PayloadCoding.encode(self)).sortedText))
         request.isFromOperator = context.has(.operate)
         if change.isTraffic, !request.isFromOperator {
             if context.requestID == nil { return try await checkAndRun(in: context) }
