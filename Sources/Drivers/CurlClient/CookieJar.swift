@@ -2,8 +2,6 @@ internal import AddressPolicy
 internal import PortableC
 
 /// The cookies that the redirects of one request have set (RFC 6265). It is a part of a ``CurlHop``, so no other request can get them.
-///
-/// It has no list of public suffixes. So it refuses `Domain=com`, but not `Domain=co.uk`.
 struct CookieJar: Sendable {
     private struct Cookie {
         let name: String
@@ -83,7 +81,10 @@ struct CookieJar: Sendable {
         if let path = attributes["path"], path.utf8.first == slash { cookie.path = path }
         if let domain = attributes["domain"].map({ String($0.lowercased().trimmingPrefix(".")) }), !domain.isEmpty {
             guard domain == url.host || url.isUnder(domain) else { return nil }
-            (cookie.domain, cookie.includesSubdomains) = (domain, true)
+            cookie.includesSubdomains = PublicSuffixes.allowsCookie(from: url.host, for: domain)
+            // A host that is itself a public suffix can still set a cookie for itself alone.
+            guard cookie.includesSubdomains || domain == url.host else { return nil }
+            cookie.domain = domain
         }
         cookie.isSecure = attributes["secure"] != nil
         if let seconds = attributes["max-age"].flatMap({ Int64($0) }) {
@@ -110,9 +111,9 @@ struct CookieJar: Sendable {
 private let slash = UInt8(ascii: "/")
 
 extension CurlURL {
-    /// Whether the host is a subdomain of a domain that is not a top-level domain.
+    /// Whether the host is a subdomain of a domain.
     fileprivate func isUnder(_ domain: String) -> Bool {
-        host.hasSuffix(".\(domain)") && domain.split(separator: ".").count > 1 && IPAddress(host) == nil
+        host.hasSuffix(".\(domain)") && IPAddress(host) == nil
     }
 
     /// Whether nobody on the network can read the request. As in browsers, this machine counts too.

@@ -40,6 +40,20 @@ struct CookieTests {
         #expect(try sent(from: "https://www.example.org/shop/login", [([cookie], location)]) == (isSent ? ["a=1"] : []))
     }
 
+    @Test(
+        "A cookie is never shared under a public suffix",
+        arguments: [
+            ("a.co.uk", "co.uk", "b.co.uk", false), ("a.github.io", "github.io", "b.github.io", false),
+            ("a.co.uk.", "co.uk.", "b.co.uk.", false), ("co.uk", "co.uk", "b.co.uk", false),
+            ("a.s3.amazonaws.com", "amazonaws.com", "b.s3.amazonaws.com", false), ("co.uk", "co.uk", "co.uk", true),
+            ("www.a.co.uk", "a.co.uk", "id.a.co.uk", true), ("a.test", "a.test", "id.a.test", true),
+            ("localhost", "localhost", "localhost", true), ("10.0.0.1", "10.0.0.1", "10.0.0.1", true),
+        ])
+    func publicSuffixes(_ host: String, _ domain: String, _ next: String, _ isSent: Bool) throws {
+        let header = try sent(from: "https://\(host)/", [(["a=1; Domain=\(domain)"], "https://\(next)/")])
+        #expect(header == (isSent ? ["a=1"] : []))
+    }
+
     @Test("An address has no subdomains")
     func address() throws {
         #expect(try sent(from: "http://10.0.0.1/", [(["a=1; Domain=0.0.1"], "http://11.0.0.1/")]) == [])
