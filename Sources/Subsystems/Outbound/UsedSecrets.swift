@@ -3,12 +3,19 @@ import FleetModel
 /// The secrets that one attempt of a job has sent. They are the only ones that the fleet looks for in what comes back.
 ///
 /// This is a second line of defence, for a host or a program that repeats what it got. Errors and logs get `[secret]` in place of a
-/// secret, and a result loses the member that has one. Files and bodies are never searched or changed.
+/// secret, and a result loses the member that has one. The bytes of a file or a body are never changed.
 ///
 /// Only a whole secret is found. If a part of one counted, a job could send guesses and learn the secret character by character.
 /// So search a text before you cut it, as ``redacting(_:keeping:)`` and ``prefix(_:of:)`` do.
 package struct UsedSecrets: Sendable {
+    private var texts: Set<[UInt8]> = []
     private var values: [SecretSpelling] = []
+    /// For each two bytes, the indexes of the values that can begin with them. A search skips all other positions.
+    private var beginnings: [UInt16: [Int]] = [:]
+    /// One bit for each key of `beginnings`, because a large body has too many positions for a dictionary.
+    private var isBeginning: [UInt64] = []
+    /// The values that are too short for `beginnings`.
+    private var short: [Int] = []
     /// The most bytes that a secret can take in a text. To find one that begins before a cut, keep this many bytes after the cut.
     package private(set) var bytesMax = 0
 
@@ -22,11 +29,25 @@ package struct UsedSecrets: Sendable {
     package mutating func insert(_ secret: String) {
         // A log gets a secret of several lines, such as a private key, line by line.
         let lines = secret.split(whereSeparator: \.isNewline).filter { $0.utf8.count >= Self.bytesMin }
-        for text in [secret[...]] + lines where !text.isEmpty {
-            let spelling = SecretSpelling(text)
-            if !values.contains(spelling) { values.append(spelling) }
-            bytesMax = max(bytesMax, spelling.bytesMax)
+        for text in [secret[...]] + lines where !text.isEmpty && texts.insert(Array(text.utf8)).inserted {
+            for spelling in SecretSpelling.all(of: text) { insert(spelling) }
         }
+    }
+
+    private mutating func insert(_ spelling: SecretSpelling) {
+        if isBeginning.isEmpty { isBeginning = Array(repeating: 0, count: (1 << 16) / 64) }
+        let (index, pairs) = (values.count, spelling.beginnings)
+        values.append(spelling)
+        bytesMax = max(bytesMax, spelling.bytesMax)
+        if pairs == nil { short.append(index) }
+        for pair in Set((pairs ?? []).map(Self.pair)) {
+            beginnings[pair, default: []].append(index)
+            isBeginning[Int(pair / 64)] |= 1 << (pair % 64)
+        }
+    }
+
+    private static func pair(_ first: UInt8, _ second: UInt8) -> UInt16 {
+        UInt16(SecretSpelling.lower(first)) << 8 | UInt16(SecretSpelling.lower(second))
     }
 
     package var isEmpty: Bool { values.isEmpty }
@@ -112,8 +133,12 @@ package struct UsedSecrets: Sendable {
         if isEmpty { return [] }
         var ranges: [Range<Int>] = []
         for start in 0..<min(limit, bytes.count) {
+            let pair = Self.pair(bytes[start], start + 1 < bytes.count ? bytes[start + 1] : 0)
+            if isBeginning[Int(pair / 64)] & 1 << (pair % 64) == 0, short.isEmpty { continue }
             var end = start
-            for value in values { end = max(end, value.end(in: bytes, from: start) ?? start) }
+            for index in beginnings[pair, default: []] + short {
+                end = max(end, values[index].end(in: bytes, from: start) ?? start)
+            }
             if end == start { continue }
             if let last = ranges.last, start < last.upperBound {
                 ranges[ranges.count - 1] = last.lowerBound..<max(end, last.upperBound)
