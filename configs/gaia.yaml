@@ -122,6 +122,8 @@ api:
   idle_connection_ms: 30000
   # The largest response body in a result, after decompression.
   response_bytes: 262144
+  # Hosts that execute each Idempotency-Key once. Only they get a POST or PATCH again after an unknown outcome.
+  # idempotent_hosts: [api.stripe.com]
   # A PEM file of CAs to trust instead of the system's.
   # ca_file: /etc/gaia/cas.pem
   # Circuit breaker: calls to a host stop when this percentage of them failed in 10 seconds. 0 turns it off.

@@ -21,7 +21,8 @@ def report(job: PlainJob, webhook: str) -> None:
     parts = list(job.upstream())
     summary = {"pages": [part.output for part in parts if part.output], "failed": [part.id for part in parts if not part.output]}
     job.step("write", Path("report.json").write_text, json.dumps(summary))
-    job.call("notify", request.new(url=webhook, method="POST", json=summary))
+    # The receiver drops repeats by their Idempotency-Key. Without `idempotent`, an interrupted POST waits for an operator.
+    job.call("notify", request.new(url=webhook, method="POST", json=summary, idempotent=True))
 
 
 @fleet.job

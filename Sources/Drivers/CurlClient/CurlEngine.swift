@@ -252,7 +252,11 @@ final class CurlEngine {
         }
     }
 
-    private func fail(_ transfer: Transfer, _ error: CurlError) { end(transfer, .failure(error)) }
+    private func fail(_ transfer: Transfer, _ error: CurlError) {
+        var error = error
+        error.mayHaveArrived = transfer.hop.redirects > 0 || transfer.easy?.mayHaveArrived == true
+        end(transfer, .failure(error))
+    }
 
     /// Ends a transfer. Only this method removes it from `transfers`, so each stream ends once.
     private func end(_ transfer: Transfer, _ result: Result<CurlResponse, CurlError>) {

@@ -49,6 +49,8 @@ package struct CurlError: Error, Sendable, Hashable, CustomStringConvertible {
     package var message: String
     /// Whether the URL was refused because it names the proxy. Allowing its address does not help then.
     package var isAimedAtProxy = false
+    /// Whether the server may have got the request. It is false if the client never had a connection to it.
+    package var mayHaveArrived = false
 
     package init(_ kind: Kind, code: Int = 0, _ message: String) {
         self.kind = kind

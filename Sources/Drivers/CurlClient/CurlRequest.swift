@@ -37,6 +37,8 @@ package struct CurlRequest: Sendable {
     package var allowsRedirect: (@Sendable (_ from: CurlURL, _ to: CurlURL) -> Bool)?
     /// If true, a redirect that would send the body again fails the request with ``CurlError/Kind/badURL``.
     package var hasSecretBody = false
+    /// If true, the server may ignore the header `Idempotency-Key`, so that header does not make the request repeatable.
+    package var isSentOnce = false
     /// Decides whether a cookie that a redirect sets goes only to that origin, whatever its attributes say. It must not block either.
     package var confinesCookie: (@Sendable (_ from: CurlURL, _ cookie: String) -> Bool)?
     /// Offers gzip and deflate, and decodes them. Other encodings are refused, since those with large windows need memory that no
@@ -83,7 +85,7 @@ package struct CurlRequest: Sendable {
     package var isRepeatable: Bool {
         switch method {
         case "GET", "HEAD", "PUT", "DELETE", "OPTIONS", "TRACE": true
-        default: headers.contains { equalIgnoringCase($0.name, "Idempotency-Key") }
+        default: !isSentOnce && headers.contains { equalIgnoringCase($0.name, "Idempotency-Key") }
         }
     }
 }

@@ -42,6 +42,8 @@ final class Easy {
     private var isHTTPS: Bool { hop.url.isHTTPS }
     /// Set if the response is an error page of the proxy.
     private var proxyFailure: ProxyFailure?
+    /// Whether the server may have got the request. The bytes of a handshake with a proxy do not count.
+    private(set) var mayHaveArrived = false
     /// Whether libcurl holds back received data because we were not ready for it.
     private(set) var hasHeldBackData = false
     private let watchesIdleness: Bool
@@ -141,7 +143,10 @@ final class Easy {
         // A removed transfer must not wait for its resolver thread, which cannot be interrupted.
         try handle.set(CURLOPT_QUICK_EXIT, 1)
         try handle.set(CURLOPT_TCP_KEEPALIVE, 1)
-        try handle.set(CURLOPT_MAXAGE_CONN, max(1, Int(configuration.idleConnectionTimeout.components.seconds)))
+        // If a server closes an idle connection just as we send on it, we cannot know whether it has read the request. So a request
+        // that cannot be repeated takes only a connection that was used a moment ago.
+        let idleSeconds = hop.request.isSentOnce ? 1 : Int(configuration.idleConnectionTimeout.components.seconds)
+        try handle.set(CURLOPT_MAXAGE_CONN, max(1, idleSeconds))
     }
 
     private func setTLS(caFile: String?) throws(CurlError) {
@@ -249,6 +254,7 @@ final class Easy {
         // Called just before the request is sent. This also covers pooled connections, which open no socket and need no lookup.
         let onConnection: curl_prereq_callback = { user, _, _, _, _ in
             owner(user)?.noteLookup()
+            owner(user)?.mayHaveArrived = true
             return CURL_PREREQFUNC_OK
         }
         try handle.set(CURLOPT_WRITEDATA, pointer: me)
@@ -394,9 +400,18 @@ final class Easy {
         guard sink.takeHeader(line) else { return false }
         guard case .proxy(let proxy) = mode, !isHTTPS, sink.isInBody else { return true }
         proxyFailure = ProxyFailure(proxy, status: sink.status, headers: sink.headers)
+        // A proxy also answers 5xx if the server has read the request, and then closed the connection or stayed silent.
+        if let proxyFailure, proxyFailure.kind != .unreachable || hasProxyFailedToConnect { mayHaveArrived = false }
         // The receiver must not get the proxy's page.
         if proxyFailure != nil { sink = ResponseSink(limits: sink.limits) }
         return proxyFailure == nil
+    }
+
+    private var hasProxyFailedToConnect: Bool {
+        sink.headers.contains { name, value in
+            equalIgnoringCase(name, "X-Squid-Error")
+                && ["ERR_CONNECT_FAIL", "ERR_DNS_FAIL"].contains(where: value.hasPrefix)
+        }
     }
 
     /// - Returns: the result for libcurl's write callback.

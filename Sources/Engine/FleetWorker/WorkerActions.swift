@@ -146,7 +146,7 @@ extension Worker {
             subject: arrival.job.subject, traceparent: trace?.running ?? arrival.job.traceparent, run: ownership.run,
             headers: ownership.headers, payload: arrival.payload, revisions: ownership.revisions,
             locks: AttemptLocks(client: locks, claimant: claimant), limits: limits, workflows: enqueued,
-            steps: steps(of: run, enqueued, on: watch), senderCheck: senderCheck,
+            steps: steps(of: run, enqueued, on: watch), senderCheck: senderCheck, sender: arrival.job.producer,
             origin: { try await self.ask(about: claimant) { try await self.store.origin(of: claimant.job) } },
             confirm: { try await self.confirm(claimant) }, report: { run.handler.note($0) },
             withLog: { change in run.handler.log.withLock { change(&$0) } })

@@ -136,7 +136,7 @@ struct Embedder {
         let parameters = RequestParameters(
             url: model.url, method: "POST", headers: model.key.map { ["Authorization": "Bearer \($0.value)"] },
             json: RawJSON(unchecked: try PayloadCoding.encode(request)), timeoutMilliseconds: Int(timeout.milliseconds),
-            response: .inline)
+            response: .inline, idempotent: true)
         let body: String?
         do {
             // A search goes on without its vector if a limit is used up, and other jobs would repeat their earlier calls.

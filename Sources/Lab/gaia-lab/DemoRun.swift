@@ -85,7 +85,7 @@ struct DemoRun: Sendable {
         for number in 0..<jobs {
             let parameters = RequestParameters(
                 url: "http://127.0.0.1:\(port)/effect", method: "POST", headers: ["Content-Type": "application/json"],
-                body: "{\"order\":\(number)}")
+                body: "{\"order\":\(number)}", idempotent: true)
             let job = try Job(parameters, key: key(number), subject: "order \(number)")
             messages.append(job)
             // Publish every tenth job again, as a producer does when it did not get the broker's confirm.

@@ -15,7 +15,7 @@ import Tracing
 ///   ▲                   │ open        │ open                  │ exhausted       │            │
 ///   │                   └─────────────┴── backlog ◀───────────┘                 ├─ failed ───┴─▶ JobFailure, by kind
 ///   └──────────────── release everything, then the same for the next host ──────┘ redirect
-///  after each hop: breaker and metrics record the result; Retry-After closes the host for the whole fleet
+///  after each hop: breaker and metrics record the result; Retry-After begins a HostPause
 /// ```
 struct APICaller: Sendable {
     let curl: CurlMulti
@@ -29,6 +29,7 @@ struct APICaller: Sendable {
     /// Nil if libcurl looks up the names.
     let resolver: Resolver?
     let credentials: CredentialStore
+    let repeats: RepeatRules
     let metrics: APIMetrics
 
     /// A timeout counts as a failure of the host only if the call's limit was at least this long.
@@ -85,26 +86,28 @@ struct APICaller: Sendable {
         var hop: CurlHop
         do throws(CurlError) { hop = try CurlHop(request) } catch { throw JobFailure(error) }
         var spent = Duration.zero
-        var isDone = false
+        // The hop that the server has executed before it redirected.
+        var executed: CurlHop?
         while true {
             do {
                 switch try await admitted(hop, &spent, call) {
                 case .answer(let output): return output
                 case .redirect(let next):
                     // 307 and 308 ask to send the same request to another URL. Any other redirect means that a POST was executed.
-                    isDone = isDone || (hop.hasEffect && !next.hasEffect)
+                    if hop.hasEffect && !next.hasEffect { executed = hop }
                     hop = next
                 }
             } catch {
-                throw isDone ? Self.failureOfNext(error) : error
+                guard let executed else { throw error }
+                // A worker that stops hands its job back, so the request would be sent again.
+                let isStopped = Task.isCancelled || error.isCancellation
+                throw isStopped && repeats.honoursKey(executed, of: call.parameters) ? error : Self.failureOfNext(error)
             }
         }
     }
 
     /// The failure of a redirect whose original request was executed, and so must not be repeated.
     private static func failureOfNext(_ error: any Error) -> any Error {
-        // The job was cancelled or has lost its claim, so the error of its cancelled call does not matter.
-        if Task.isCancelled || error.isCancellation { return error }
         let failure = JobFailure(error)
         switch failure.kind {
         case .permanent, .unsafe: return failure
@@ -140,10 +143,15 @@ struct APICaller: Sendable {
         let limit = LimitName.host(hop.url.host)
         // A job that leaves its slot starts again from its first request, so a redirect waits longer.
         let wait = hop.redirects > 0 ? max(LimitBound.waitDefault, LimitBound.waitLong) : LimitBound.waitDefault
+        // Only the origin of the job's URL gets its credentials.
+        let isFirstOrigin = try hop.redirects == 0 || hop.url.origin == CurlURL(call.parameters.url).origin
+        let pause = HostPause(
+            "api", host: hop.url.host, credentials: isFirstOrigin ? call.parameters.credentials : nil, context)
         // The permit comes first, because it costs nothing to return it.
         return try await context.limits.withPermit(limit, within: wait) {
+            try await pause.check()
             try await LimitBound.$waitDefault.withValue(wait) { try await Self.spend(of: limit, context.limits) }
-            return try await exchange(hop, &spent, call, limit, &end)
+            return try await exchange(hop, &spent, call, pause, &end)
         }
     }
 
@@ -178,10 +186,11 @@ struct APICaller: Sendable {
 
     /// - Parameter spent: how much of the call's time limit the previous hops have used.
     private func exchange(
-        _ hop: CurlHop, _ spent: inout Duration, _ call: Call, _ limit: String,
+        _ hop: CurlHop, _ spent: inout Duration, _ call: Call, _ pause: HostPause,
         _ end: inout CircuitBreaker.CallEnd
     ) async throws -> HopEnd {
         var request = hop.step
+        request.isSentOnce = hop.hasEffect && !repeats.honoursKey(hop, of: call.parameters)
         // If no time is left, the request ends with a timeout as usual.
         request.timeout = max(request.timeout - spent, .milliseconds(1))
         let secrets = call.credentials.used
@@ -221,9 +230,9 @@ struct APICaller: Sendable {
             }
             if let head, await !body.isExpected {
                 end = head.status >= 500 && head.hostPause == nil ? .failure : .success
-                if let pause = head.hostPause {
+                if let length = head.hostPause {
                     metrics.retryAfterHonoured()
-                    call.context.limits.close(limit, for: pause)
+                    pause.begin(for: length)
                 }
                 let kind = StatusRules.kind(
                     of: head.status, retryAfter: head.requestedPause, retried: call.parameters.retryStatus,
@@ -242,8 +251,24 @@ struct APICaller: Sendable {
             // Ignored if the response has already ended the span.
             span.fail((error as? CurlError)?.kind.code ?? "\(type(of: error))")
             let isExpected = await body.isExpected
-            throw Self.failure(error, isFile: call.fileTarget != nil, isAnswered: isExpected && hop.hasEffect)
+            let failure = Self.failure(error, isFile: call.fileTarget != nil, isAnswered: isExpected && hop.hasEffect)
+            guard request.isSentOnce else { throw failure }
+            let status = await body.head?.status
+            let isUnknown = Self.isOutcomeUnknown(error, JobFailure(failure).kind, status, call.parameters)
+            throw isUnknown ? JobFailure(outcomeUnknown: JobFailure(failure)) : failure
         }
+    }
+
+    /// Whether the job of a failed request must wait for an operator, if its server may ignore the key.
+    ///
+    /// - Parameter status: nil if no response has begun.
+    private static func isOutcomeUnknown(
+        _ error: any Error, _ kind: JobFailure.Kind, _ status: Int?, _ parameters: RequestParameters
+    ) -> Bool {
+        guard let status else { return (error as? CurlError)?.mayHaveArrived == true }
+        // The job says that this status is a reason to send the request again.
+        if parameters.retryStatus?.contains(status) == true { return false }
+        return kind != .permanent && kind != .unsafe && StatusRules.mayHaveExecuted(status)
     }
 
     /// Starts the span of a hop, and sends its context to the server instead of the job's own.
@@ -281,7 +306,7 @@ struct APICaller: Sendable {
             fields.append((name, value))
         }
         // The same for all attempts, so that a service that supports the header executes the call once.
-        add("Idempotency-Key", call.key)
+        add("Idempotency-Key", RepeatRules.header(for: call.key))
         add("traceparent", call.context.traceparent)
         add("Content-Type", call.body.type)
         var request = CurlRequest(
@@ -307,7 +332,7 @@ struct APICaller: Sendable {
         }
         return ResponseBody.FileTarget(
             open: { try await results.sink(for: context, at: parameters.file, reserving: $0) },
-            bytesMax: settings.fileBytesMax, isForAll: destination == .file)
+            bytesMax: settings.fileBytesMax, isForAll: destination == .file, isNamed: parameters.file != nil)
     }
 
     /// Whether an error counts as a failure of the host.

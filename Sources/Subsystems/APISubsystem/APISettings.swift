@@ -11,6 +11,8 @@ package struct APISettings: SettingGroup {
     package var fileBytesMax = 1 << 30
     package var addresses = AddressPolicy.globalOnly
     package var caFile: String?
+    /// The hosts that execute each `Idempotency-Key` once. An entry can have a port.
+    package var idempotentHosts: Set<String> = []
     package var breaker = BreakerRules()
     /// Maximum number of hosts with a circuit breaker. The least recently used ones are removed first.
     package var breakerHostsMax = 1_000
@@ -34,6 +36,10 @@ package struct APISettings: SettingGroup {
             "api.allow", \.addresses, .list, example: "[127.0.0.1, 10.1.0.0/16]",
             "Addresses, ranges and host names that calls can reach although they are not public (docs/security.md)."
         ) { try AddressPolicy(allowing: SettingDescription.parts(of: $0)) },
+        .value(
+            "api.idempotent_hosts", \.idempotentHosts, .list, example: "[api.stripe.com]",
+            "Hosts that execute each Idempotency-Key once. Only they get a POST or PATCH again after an unknown outcome."
+        ) { Set(try SettingDescription.parts(of: $0).map(RepeatRules.host)) },
         .file(
             "api.ca_file", \.caFile, example: "/etc/gaia/cas.pem", "A PEM file of CAs to trust instead of the system's."
         ),

@@ -14,6 +14,7 @@ import Roots
 ///                                 ┌─ HostGate       limits on concurrent calls, in total and per host
 ///  api.request.v1 ──▶ APICaller ──┼─ BreakerTable   circuit breakers: no calls to hosts that fail
 ///                      │          ├─ JobLimits      limits that the whole fleet shares
+///                      │          ├─ RepeatRules    whether a POST is sent again after an unknown outcome
 ///                      │          ├─ RequestBody    from the payload, or from files while it is sent
 ///                      │          ├─ Resolver       the worker's cache of names
 ///                      │          ├─ CurlMulti      one thread, pooled connections, AddressPolicy at each connect
@@ -45,7 +46,8 @@ package struct APISubsystem: NoticeSource {
             curl: CurlMulti(configuration),
             gate: HostGate(calls: settings.connections, callsPerHost: settings.connectionsPerHost),
             breakers: BreakerTable(settings.breaker, hostsMax: settings.breakerHostsMax), settings: settings,
-            results: results, roots: roots, resolver: resolver, credentials: credentials, metrics: metrics)
+            results: results, roots: roots, resolver: resolver, credentials: credentials,
+            repeats: RepeatRules(hosts: settings.idempotentHosts, credentials: credentials), metrics: metrics)
     }
 
     /// The job types of this subsystem.
@@ -85,7 +87,20 @@ package struct APISubsystem: NoticeSource {
     package var request: JobDefinition {
         JobDefinition(
             RequestParameters.self, summary: "makes one HTTP call; the response is the output",
-            timeout: .milliseconds(RequestParameters.timeoutMillisecondsMax + 5_000)
-        ) { try await call($0, key: $1.idempotencyKey, $1) }
+            timeout: .milliseconds(RequestParameters.timeoutMillisecondsMax + 5_000),
+            repeatsIf: { caller.repeats.allowsRestart(of: $0) }, run: { try await run($0, $1) })
+    }
+
+    /// The worker takes any error of a job that is not repeatable as an unknown outcome, and lets such a job wait for limits in its
+    /// slot. But the caller knows whether it has sent the request, and throws an unsafe failure if it has.
+    private func run(_ parameters: RequestParameters, _ context: JobContext) async throws -> RequestOutput {
+        guard parameters.hasEffect else { return try await call(parameters, key: context.idempotencyKey, context) }
+        do {
+            return try await LimitBound.$waitDefault.withValue(LimitBound.waitShort) {
+                try await call(parameters, key: context.idempotencyKey, context)
+            }
+        } catch {
+            throw JobFailure(error)
+        }
     }
 }

@@ -40,6 +40,15 @@ extension JobFailure {
                 "the server executed the request, so it is not repeated, but the response could not be saved: \(error)")
     }
 
+    /// The failure of a call that must not be repeated, and that the server may have executed.
+    init(outcomeUnknown failure: JobFailure) {
+        self.init(
+            .unsafe, code: failure.code,
+            message:
+                "the server may have executed the request, so it is not repeated. If the server honours Idempotency-Key, "
+                + "set 'idempotent' or api.idempotent_hosts. The cause: \(failure.message)")
+    }
+
     /// The failure of a POST to a URL that has moved.
     init(movedTo url: CurlURL, status: Int, without secrets: UsedSecrets) {
         let place = secrets.redacting(url.origin + url.path).prefix(500)

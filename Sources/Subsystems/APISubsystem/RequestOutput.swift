@@ -43,7 +43,7 @@ package struct RequestOutput: Codable, Sendable {
         status = response.status
         headers = Dictionary(response.headers.map { ($0.0.lowercased(), [$0.1]) }, uniquingKeysWith: +)
         switch content {
-        case .inline(let bytes):
+        case .inline(let bytes, _):
             let decoded = try ResponseText(bytes, of: response, for: parameters)
             (body, encoding, encodingError) = (decoded.text, decoded.encoding, decoded.problem)
             bodyBase64 = decoded.text == nil ? Data(bytes).base64EncodedString() : nil
@@ -52,14 +52,14 @@ package struct RequestOutput: Codable, Sendable {
         case .file(let reference):
             (body, bodyBase64, file) = (nil, nil, reference)
             bytes = Int(reference.bytes)
+        case .withheldFile(let count):
+            (file, bytes, withheld) = (nil, count, ["file"])
         }
         finalURL = response.redirects > 0 ? response.finalURL : nil
         durationMilliseconds = response.duration.milliseconds
         if secrets.isEmpty { return }
         // A charset can hide a secret in the bytes, and a job's 'encoding' can hide it in the text.
-        if case .inline(let bytes) = content,
-            secrets.occur(in: bytes) || encoding != nil && secrets.occur(in: body ?? "")
-        {
+        if case .inline(_, let hasSecret) = content, hasSecret || encoding != nil && secrets.occur(in: body ?? "") {
             withheld = [body == nil ? "body_base64" : "body"]
             (body, bodyBase64) = (nil, nil)
         }

@@ -47,6 +47,8 @@ package struct RequestParameters: JobParameters, ReadingParameters {
     package var expectedStatus: [Int]?
     /// More statuses after which the job is retried.
     package var retryStatus: [Int]?
+    /// Whether a POST or PATCH can be sent again after an unknown outcome. When absent, ``RepeatRules`` decides.
+    package var idempotent: Bool?
     /// Maximum number of redirects to follow, 0 to 20; none when absent.
     package var followRedirects: Int?
     /// When absent: `file` with a `file`, `inline` with an `encoding`, and otherwise `auto`.
@@ -57,7 +59,7 @@ package struct RequestParameters: JobParameters, ReadingParameters {
     package var encoding: String?
 
     enum CodingKeys: String, CodingKey {
-        case url, method, headers, credentials, body, json, form, multipart, response, file, encoding
+        case url, method, headers, credentials, body, json, form, multipart, response, file, encoding, idempotent
         case bodyBase64 = "body_base64"
         case bodyFile = "body_file"
         case timeoutMilliseconds = "timeout_ms"
@@ -98,6 +100,10 @@ package struct RequestParameters: JobParameters, ReadingParameters {
             "expected_status": .array(
                 of: .integer(min: 100, max: 599), description: "the statuses that mean success; 200 to 299 when absent"),
             "retry_status": StatusRules.schema,
+            "idempotent": .boolean(
+                description:
+                    "true if the server executes each Idempotency-Key once, so that a POST or PATCH can be sent again after an "
+                    + "unknown outcome; when absent, true for api.idempotent_hosts and for signed webhooks"),
             "follow_redirects": .integer(
                 description: "maximum number of redirects to follow; none when absent", min: 0,
                 max: CurlRequest.maxRedirects),
@@ -118,7 +124,7 @@ package struct RequestParameters: JobParameters, ReadingParameters {
     package init(
         url: String, method: String? = nil, headers: NamedValues? = nil, body: String? = nil,
         json: RawJSON? = nil, timeoutMilliseconds: Int? = nil, expectedStatus: [Int]? = nil,
-        followRedirects: Int? = nil, response: Destination? = nil, file: String? = nil
+        followRedirects: Int? = nil, response: Destination? = nil, file: String? = nil, idempotent: Bool? = nil
     ) {
         self.url = url
         self.method = method
@@ -130,12 +136,17 @@ package struct RequestParameters: JobParameters, ReadingParameters {
         self.followRedirects = followRedirects
         self.response = response
         self.file = file
+        self.idempotent = idempotent
     }
 
     package func validate() throws(InvalidParameters) {
         try validateURL()
         if let method, !Self.methods.contains(method) {
             throw InvalidParameters("'method' must be one of \(Self.methods.joined(separator: ", "))")
+        }
+        if idempotent == false, !hasEffect {
+            throw InvalidParameters(
+                "'idempotent': false needs the method POST or PATCH; other methods are always repeated")
         }
         try validateBody()
         try ParameterCheck.range(timeoutMilliseconds, "timeout_ms", 1...Self.timeoutMillisecondsMax)

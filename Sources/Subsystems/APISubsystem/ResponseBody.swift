@@ -10,6 +10,7 @@ import Roots
 /// ```
 ///  prepare: creates the file, if the body always goes to a file
 ///  head ──expected──▶ in memory ──above the limit──▶ in a file ──▶ finish
+///    │                                 │                   └─ has a secret: delete the file, only count the rest
 ///    │                                 └─ no file possible: TooLarge
 ///    ├─ not expected ──▶ keep the first bytes for the message ──above 256 KiB──▶ StopReading
 ///    └─ redirect to follow ──▶ discard the body ────────────────above 256 KiB──▶ StopReading
@@ -19,8 +20,10 @@ import Roots
 actor ResponseBody {
     /// The received body.
     enum Content: Sendable {
-        case inline([UInt8])
+        case inline([UInt8], hasSecret: Bool)
         case file(FileReference)
+        /// It has a secret, so its file was not written.
+        case withheldFile(bytes: Int)
     }
 
     /// The body is larger than the limit.
@@ -35,6 +38,8 @@ actor ResponseBody {
         let bytesMax: Int
         /// Whether small bodies go there too.
         let isForAll: Bool
+        /// Whether the job has named the file. Such a file gets its bytes whatever they are, as that of a download does.
+        let isNamed: Bool
     }
 
     /// Nil until it has arrived.
@@ -45,6 +50,9 @@ actor ResponseBody {
     private var kept: [UInt8] = []
     private var bytes = 0
     private var sink: FileSink?
+    /// Nil until the head has arrived.
+    private var search: BodySearch?
+    private var isFileWithheld = false
 
     private let hop: CurlHop
     private let expects: @Sendable (Int) -> Bool
@@ -96,6 +104,8 @@ actor ResponseBody {
         next = try hop.next(status: head.status, location: head.header("Location"), headers: head.headers)
         isExpected = next == nil && expects(head.status)
         self.head = head
+        let isAsSent = hop.step.headers.contains { $0.name.lowercased() == "accept-encoding" }
+        search = BodySearch(for: secrets, coding: isAsSent ? Decompression.Coding(of: head) : nil, bytesMax: bytesMax)
         // The answer to a conditional request has no body. It must not replace the file that is still valid.
         if head.status == 304 {
             await abandon()
@@ -119,6 +129,13 @@ actor ResponseBody {
             return
         }
         guard bytes <= bytesMax else { throw TooLarge(bytesMax: bytesMax) }
+        if isFileWithheld { return }
+        let isForFile = sink != nil || fileTarget != nil && bytes > inlineBytesMax
+        if !isForFile || fileTarget?.isNamed == false { search?.take(piece) }
+        if isForFile, fileTarget?.isNamed == false, search?.mustWithhold == true {
+            (isFileWithheld, kept) = (true, [])
+            return await abandon()
+        }
         if let sink { return try await sink.write(piece) }
         kept += piece
         guard kept.count > inlineBytesMax, let fileTarget else { return }
@@ -127,8 +144,9 @@ actor ResponseBody {
     }
 
     /// Call this when the whole body has been received.
-    nonisolated func finish() async throws -> Content {
-        guard let sink = await self.sink else { return .inline(await kept) }
+    func finish() async throws -> Content {
+        if isFileWithheld { return .withheldFile(bytes: bytes) }
+        guard let sink else { return .inline(kept, hasSecret: bytes > 0 && search?.mustWithhold == true) }
         return .file(try await sink.finish())
     }
 

@@ -107,6 +107,11 @@ package final class CredentialStore: Subsystem {
                 && ["url", "uri", "path", "prefix", "server"].contains(where: words.contains)
     }
 
+    /// Whether one of these credentials signs a webhook.
+    package func signsWebhook(_ names: [String]?) -> Bool {
+        credentials.contains { $0.kind == .webhook && names?.contains($0.name) == true }
+    }
+
     // MARK: Secrets
 
     func credential(named name: String) throws(JobFailure) -> CredentialDefinition {

@@ -28,6 +28,12 @@ package enum StatusRules {
         if let pause { return pause > .zero ? .throttled(retryAfter: pause) : .transient }
         return isRetried || [408, 425, 429].contains(status) || status >= 500 ? .transient : .permanent
     }
+
+    /// Whether a server that answers with this status may have executed the request. With 500, 502 or 504, it can have failed
+    /// afterwards, or can still be at work behind a gateway.
+    package static func mayHaveExecuted(_ status: Int) -> Bool {
+        status < 400 ? status != 307 && status != 308 : status >= 500 && status != 503
+    }
 }
 
 extension CurlResponse {
@@ -36,6 +42,6 @@ extension CurlResponse {
         header("Retry-After").map { CurlResponse.retryAfter($0, responseDate: header("Date")) ?? .zero }
     }
 
-    /// How long the whole fleet must not call the host, if the job does not expect this response.
+    /// How long a ``HostPause`` lasts, if the job does not expect this response.
     package var hostPause: Duration? { requestedPause.flatMap { status >= 400 && $0 > .zero ? $0 : nil } }
 }

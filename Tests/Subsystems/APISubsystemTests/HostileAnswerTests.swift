@@ -56,7 +56,7 @@ extension ServerTests {
                 try await withAPI { api async throws in
                     let end = try await api.failure(RequestParameters(url: server.url), context(limits: limits))
                     #expect(end.kind == .throttled(retryAfter: .seconds(3_600)))
-                    let pause = try #require(limits.closed["api.host.127.0.0.1"])
+                    let pause = try #require(limits.closed.first { $0.key.hasPrefix("api.pause.127.0.0.1.") }?.value)
                     #expect(pause > .seconds(1_800) && pause <= .seconds(3_600))
                 }
             }

@@ -74,7 +74,7 @@ extension ServerTests {
                 let call = try throughRedirect(url, to: "/status/429?after=600")
                 #expect(try await api.failure(call, context(limits: limits)).code == "api.429")
             }
-            #expect(Set(limits.closed.keys) == ["api.host.localhost"])
+            #expect(limits.closed.keys.map { $0.hasPrefix("api.pause.localhost.sender.") } == [true])
         }
 
         @Test(

@@ -8,7 +8,7 @@ extension ServerTests {
     @Suite("Retry-After and the fleet's limits", .timeLimit(.minutes(30)))
     struct ThrottleTests {
         @Test(
-            "After Retry-After the whole fleet stops calling the host; only running calls finish",
+            "After Retry-After all workers stop the sender's calls to the host; only running calls finish",
             arguments: [429, 503])
         func closed(_ status: Int) async throws {
             try await WebService.with { service async throws in
@@ -41,7 +41,7 @@ extension ServerTests {
                 #expect(ends.contains { $0.code == "limit.closed" })
                 let requests = try await service.counts().requests
                 #expect(requests <= 8, "each worker had four running calls")
-                #expect(Set(limits.closed.keys) == ["api.host.127.0.0.1"])
+                #expect(limits.closed.keys.map { $0.hasPrefix("api.pause.127.0.0.1.sender.") } == [true])
             }
         }
 

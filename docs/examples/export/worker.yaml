@@ -13,9 +13,12 @@ worker:
       hosts: ["http://127.0.0.1:8765"]
 
 # Jobs can reach only public addresses, and these.
-api: {allow: [127.0.0.1]}
 browser: {allow: [127.0.0.1]}
 network: {allow: [127.0.0.1]}
+api:
+  allow: [127.0.0.1]
+  # The shop executes each Idempotency-Key once, so an interrupted POST can be sent again.
+  idempotent_hosts: ["127.0.0.1:8765"]
 
 process:
   commands:

@@ -192,7 +192,7 @@ struct SubsystemsBench: Benchmark {
     /// The jobs reuse a thousand file names.
     private static func allKinds(port: Int) -> [JobKind] {
         [
-            JobKind("api.request.v1", #"{"url":"http://127.0.0.1:\#(port)/effect","method":"POST"}"#),
+            JobKind("api.request.v1", #"{"url":"http://127.0.0.1:\#(port)/effect","method":"POST","idempotent":true}"#),
             JobKind("file.write.v1") {
                 #"{"path":"bench:written/\#($0 % 1_000)","content":"job \#($0)","parents":true}"#
             },

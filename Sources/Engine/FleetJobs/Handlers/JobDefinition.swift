@@ -126,6 +126,8 @@ public struct JobContext: Sendable {
     package let senderCheck: SenderCheck
     /// Asks the ledger. It throws as ``confirmClaim()`` does.
     package let origin: @Sendable () async throws -> JobOrigin
+    /// Who sent the job, as its message says. It tells the jobs of different senders apart, and gives no rights.
+    package let sender: String?
 
     /// Returns why the sender of a job cannot use the name that a grant of this kind would cover. Nil if it can.
     package typealias SenderCheck = @Sendable (JobIdentity, _ kind: String, _ name: String) async throws -> String?
@@ -192,7 +194,7 @@ public struct JobContext: Sendable {
         run: String? = nil, headers: [String: String] = [:], payload: String = "{}", revisions: RawJSON? = nil,
         locks: any JobLocks = InMemoryLocks(), limits: any JobLimits = InMemoryLimits(),
         workflows: (any JobWorkflows)? = nil, steps: AttemptSteps? = nil,
-        senderCheck: @escaping SenderCheck = { _, _, _ in nil },
+        senderCheck: @escaping SenderCheck = { _, _, _ in nil }, sender: String? = nil,
         origin: @escaping @Sendable () async throws -> JobOrigin = { JobOrigin(storedAt: 0, lost: []) },
         confirm: @escaping @Sendable () async throws -> Void = {},
         report: @escaping @Sendable (JobProgress) -> Void = { _ in },
@@ -201,6 +203,7 @@ public struct JobContext: Sendable {
         self.withLog = withLog
         self.senderCheck = senderCheck
         self.origin = origin
+        self.sender = sender
         self.fleetLimits = limits
         self.workflows = workflows
         self.steps = steps
@@ -410,9 +413,22 @@ public struct JobDefinition: Sendable {
         run: @escaping @Sendable (Parameters, JobContext) async throws -> Value
     ) where Parameters.Output == Void { fatalError("the compiler refuses each call") }
 
+    /// Defines a job for which the worker's settings decide whether it may run again after it was interrupted.
+    package init<Parameters: JobParameters>(
+        _ parameters: Parameters.Type, summary: String, timeout: Duration,
+        repeatsIf: @escaping @Sendable (Parameters) -> Bool,
+        run: @escaping @Sendable (Parameters, JobContext) async throws -> Parameters.Output
+    ) where Parameters.Output: Encodable {
+        self.init(
+            parameters, summary: summary, retry: RetryPolicy(), timeout: timeout, isRepeatable: true,
+            undoesOnFailure: false, schedules: [], repeatsIf: repeatsIf,
+            rendering: { try PayloadCoding.output(try await run($0, $1)) })
+    }
+
     private init<Parameters: JobParameters>(
         _: Parameters.Type, summary: String, retry: RetryPolicy, timeout: Duration, isRepeatable: Bool,
         undoesOnFailure: Bool, schedules: [JobSchedule<Parameters>],
+        repeatsIf: @escaping @Sendable (Parameters) -> Bool = { $0.isRepeatable },
         rendering run: @escaping @Sendable (Parameters, JobContext) async throws -> String
     ) {
         precondition(
@@ -444,7 +460,7 @@ public struct JobDefinition: Sendable {
             }
             try parameters.validate()
             let roots = hasRootParameters ? parameters as? any RootParameters : nil
-            let canRepeat = isRepeatable && parameters.isRepeatable
+            let canRepeat = isRepeatable && repeatsIf(parameters)
             return Prepared(
                 isRepeatable: canRepeat, rootParameters: roots, needsOutput: isReading && canRepeat,
                 undo: undoesOnFailure ? .onFailure : .onCancel
