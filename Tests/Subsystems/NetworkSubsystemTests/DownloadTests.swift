@@ -247,7 +247,7 @@ struct DownloadTests {
             let busy = try await fixture.failure(
                 DownloadParameters(url: server.url(10, "status=503&after=3000").url, path: "data:a"), limits: limits)
             #expect((busy.kind, busy.code) == (.throttled(retryAfter: .seconds(3_000)), "network.http-503"))
-            #expect(limits.closed.keys.contains("network.host.127.0.0.1"))
+            #expect(limits.closed.keys.map { $0.hasPrefix("network.pause.127.0.0.1.sender.") } == [true])
             let closed = try await fixture.failure(
                 DownloadParameters(url: server.url(10).url, path: "data:a"), limits: limits)
             #expect(closed.code == "limit.closed")

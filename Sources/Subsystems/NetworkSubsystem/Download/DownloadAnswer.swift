@@ -5,6 +5,7 @@ import Outbound
 
 /// How much of a file has been downloaded, and which version of it.
 struct PartialState: Sendable, Equatable {
+    /// In the body as the server sends it. If that is compressed, the file has more bytes.
     var offset: Int64 = 0
     /// Identifies the version of the file. Nil if the server did not send a usable one; then the download cannot be resumed.
     var validator: Validator?
@@ -20,6 +21,7 @@ struct PartialState: Sendable, Equatable {
 /// Where the bytes came from, after redirects. A URL can have a secret, so only hashes are kept.
 struct SourceURL: Sendable, Equatable, Codable {
     private let whole: String
+    /// A member of the stored record. It has the value of `whole`, so that no reader resumes at a URL with another query.
     private let withoutQuery: String
     /// Of the header `Content-Encoding`, if there was one.
     private let encoding: String?
@@ -30,19 +32,18 @@ struct SourceURL: Sendable, Equatable, Codable {
             $0.lowercased() == "identity" ? nil : Digest.sha256($0.lowercased())
         }
         whole = Digest.sha256(url)
-        withoutQuery = Digest.sha256(Array(url.utf8.prefix { $0 != UInt8(ascii: "?") }))
+        withoutQuery = whole
     }
 
     /// Some servers give a file and its compressed form one ETag, and compress no range. So a range without the header cannot continue
     /// a compressed part, although RFC 9110, 15.3.7 allows a server to leave it out.
     func hasEncoding(of range: SourceURL) -> Bool { range.encoding == encoding }
 
-    /// Whether a validator that came from this URL identifies a version at another one. Two files can have the same validator, and
-    /// a link such as `/latest` can lead to another file at any time.
-    func shares(_ validator: Validator, with other: SourceURL) -> Bool {
-        // A signed link has another query in each redirect. An ETag is strong enough to allow that, but a time is not.
-        if case .etag = validator { withoutQuery == other.withoutQuery } else { whole == other.whole }
-    }
+    var isEncoded: Bool { encoding != nil }
+
+    /// A validator tells only the versions at one URL apart. Two files can have the same one, also `?id=1` and `?id=2`, and a link such
+    /// as `/latest` can lead to another file at any time.
+    func isSame(as other: SourceURL) -> Bool { whole == other.whole }
 }
 
 /// Identifies a version of a file exactly (RFC 9110, 8.8). It is a strong ETag, or a Last-Modified that is older than the

@@ -162,7 +162,7 @@ package struct DownloadOutput: Codable, Sendable {
     package var finalURL: String?
     package var etag: String?
     package var lastModified: String?
-    /// Set if the server has sent the file compressed although it was asked not to. The file has the bytes as they came.
+    /// Set if the server has sent the file compressed although it was asked not to. The worker has decompressed it.
     package var contentEncoding: String?
     /// The time for receiving in this attempt, without the checksum.
     package let transferMilliseconds: Int64

@@ -66,6 +66,8 @@ extension NetworkSubsystem {
         return try await semaphore.withPermit(within: settings.limitWait) {
             try await context.limits.withPermit("network.connections") {
                 // For the first request. A job that must wait for it has not touched a file.
+                let host = try CurlURL(parameters.url).host
+                try await HostPause("network", host: host, credentials: parameters.credentials, context).check()
                 try await context.limits.spend(1, of: "network.host.\(try parameters.host())")
                 try await part.resume()
                 // The bandwidth limit counts from here.
@@ -97,7 +99,7 @@ extension NetworkSubsystem {
         _ part: PartialFile, _ checks: DownloadChecks, isInOnePiece: Bool
     ) async throws -> String {
         do {
-            try checks.check(size: await part.state.offset)
+            try checks.check(size: await part.bytes)
             let sha256 = try await part.digest(.sha256)
             if let algorithm = checks.checksum?.algorithm { try checks.check(digest: try await part.digest(algorithm)) }
             return sha256

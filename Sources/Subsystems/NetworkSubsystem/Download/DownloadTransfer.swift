@@ -105,7 +105,8 @@ actor DownloadTransfer {
                 try await Task.sleep(for: pause)
             }
         }
-        received.bytes = await part.state.offset
+        guard await !part.isCutShort else { throw CurlError(.badAnswer, "\(host): the compressed file is incomplete") }
+        received.bytes = await part.bytes
         return received
     }
 
@@ -133,6 +134,10 @@ actor DownloadTransfer {
         }
         // Did the server send as much as it announced? libcurl checks only Content-Length, not Content-Range.
         let offset = await part.state.offset
+        // Without a length, only the compressed data says whether the body has ended.
+        if end == nil, await part.isCutShort {
+            throw CurlError(.interrupted, "\(host): the compressed response ended at byte \(offset)")
+        }
         guard let end, offset < end else { return }
         throw CurlError(.interrupted, "\(host): the response ended at byte \(offset) of \(end)")
     }
@@ -141,8 +146,15 @@ actor DownloadTransfer {
         try await context.limits.spend(1, of: "network.host.\(host)", within: timeout)
     }
 
+    private func pause(of hop: CurlHop) throws -> HostPause {
+        // Only the origin of the job's URL gets its credentials.
+        let credentials = try hop.url.origin == CurlURL(parameters.url).origin ? parameters.credentials : nil
+        return HostPause("network", host: hop.url.host, credentials: credentials, context)
+    }
+
     /// - Returns: the next hop, if the response is a redirect.
     private func perform(_ hop: CurlHop, asked state: PartialState) async throws -> CurlHop? {
+        try await pause(of: hop).check()
         var request = hop.step
         // The time that is left for the attempt. Waiting for bandwidth counts too.
         request.timeout = max(.milliseconds(1), deadline - .now)
@@ -173,9 +185,9 @@ actor DownloadTransfer {
         switch DownloadAnswer.judge(head, state, retried: parameters.retryStatus) {
         case .whole(let validator, let total):
             received.resumed = 0
-            if let total { try checks.check(size: total) }
+            if let total, Decompression.Coding(of: head) == nil { try checks.check(size: total) }
             let isStorable = !credentials.used.occur(in: validator?.text ?? "")
-            try await part.begin(validator, total: total, from: source, isStorable: isStorable)
+            try await part.begin(head, validator, total: total, isStorable: isStorable)
             end = total
         case .rest(let last, let total):
             if state.source?.hasEncoding(of: source) == false {
@@ -185,13 +197,13 @@ actor DownloadTransfer {
             received.resumed = state.offset
             (end, isOpenEnded) = (total ?? last, total == nil)
             subsystem.metrics.downloadResumed()
-            if let total { try checks.check(size: total) }
+            if let total, await !part.isCompressed { try checks.check(size: total) }
         case .complete:
             try check(source, continues: state)
             received.resumed = state.offset
         case .mismatch(let reason): throw Mismatch(reason: reason)
         case .failed(let failure):
-            if let pause = head.hostPause { context.limits.close("network.host.\(host)", for: pause) }
+            if let length = head.hostPause { try pause(of: hop).begin(for: length) }
             throw failure
         }
         received.head = head
@@ -199,10 +211,9 @@ actor DownloadTransfer {
 
     private func check(_ source: SourceURL, continues state: PartialState) throws {
         // With a checksum, a mixture of two files is found at the end. So such a download can go on at another mirror.
-        guard checks.checksum == nil, let validator = state.validator,
-            state.source?.shares(validator, with: source) == false
-        else { return }
-        throw Mismatch(reason: "the URL redirects to another file than before")
+        guard checks.checksum == nil, state.source?.isSame(as: source) != true else { return }
+        throw Mismatch(
+            reason: "the URL redirects to another URL than before; to go on there, give the job a 'checksum'")
     }
 
     private func take(_ bytes: [UInt8]) async throws {
@@ -218,9 +229,11 @@ actor DownloadTransfer {
         if let end, offset > end {
             throw Mismatch(reason: "the server sent more than the \(end) bytes that it announced")
         }
-        try checks.check(atLeast: offset)
         try await bandwidth.spend(bytes.count)
-        try await part.append(bytes)
+        do { try await part.append(bytes, checks) } catch let error as CurlError {
+            // A server that compresses on the fly can send other bytes in each response.
+            throw received.resumed > 0 ? Mismatch(reason: error.message) as any Error : error
+        }
         received.transferred += Int64(bytes.count)
         subsystem.metrics.received(bytes.count)
         let done = state.total.map { Double(offset) / Double(max($0, 1)) } ?? 0

@@ -1,3 +1,4 @@
+import CurlClient
 import Digests
 import FleetModel
 import RootedFiles
@@ -26,6 +27,10 @@ actor PartialFile {
     private(set) var state = PartialState()
     /// Nil until a response begins, or the part of an earlier attempt is taken over.
     private var sink: FileSink?
+    /// Nil unless the body is compressed. It is lost with the attempt, so only this attempt can resume such a download.
+    private var decoder: DownloadDecoder?
+    /// The size of the file so far.
+    private(set) var bytes: Int64 = 0
     private var isCommitted = false
     let mark: FileMark
     private let target: RootedPath
@@ -56,8 +61,10 @@ actor PartialFile {
             throw FileError(.unknownFormat, "\(target)", "has an unfinished download that \(error)")
         }
         sink = found.sink
-        let bytes = await found.sink.bytes
-        guard note.request == request, bytes <= note.total ?? .max else { return await discard() }
+        bytes = await found.sink.bytes
+        guard note.request == request, bytes <= note.total ?? .max, note.source?.isEncoded != true else {
+            return await discard()
+        }
         state = PartialState(offset: bytes, validator: note.validator, total: note.total, source: note.source)
         if let total = note.total { try await found.sink.reserve(total) }
     }
@@ -65,10 +72,12 @@ actor PartialFile {
     /// Starts a new file for another version, and deletes the previous one.
     ///
     /// - Parameter isStorable: false if the validator has a secret. Then only this attempt can resume the download.
-    func begin(_ validator: Validator?, total: Int64?, from source: SourceURL, isStorable: Bool) async throws {
+    func begin(_ head: CurlResponse, _ validator: Validator?, total: Int64?, isStorable: Bool) async throws {
         await discard()
+        decoder = try DownloadDecoder(head, path: "\(target)")
+        let source = SourceURL(head)
         var options = options
-        if let validator, isStorable {
+        if let validator, isStorable, !source.isEncoded {
             let note = Note(request: request, validator: validator, source: source, total: total)
             options.resumable = try PayloadCoding.encode(note)
         }
@@ -79,10 +88,26 @@ actor PartialFile {
         if let total { try await created.reserve(total) }
     }
 
-    func append(_ bytes: [UInt8]) async throws {
-        try await begun.write(bytes)
-        state.offset += Int64(bytes.count)
+    /// Takes the next bytes of the body.
+    ///
+    /// - Parameter checks: for the size of the file, which a small compressed body can make very large.
+    func append(_ body: [UInt8], _ checks: DownloadChecks) async throws {
+        if decoder == nil { try await write(body, checks) }
+        decoder?.add(body)
+        while let piece = try decoder?.next() { try await write(piece, checks) }
+        state.offset += Int64(body.count)
     }
+
+    private func write(_ piece: [UInt8], _ checks: DownloadChecks) async throws {
+        if piece.isEmpty { return }
+        try checks.check(atLeast: bytes + Int64(piece.count))
+        try await begun.write(piece)
+        bytes += Int64(piece.count)
+    }
+
+    var isCompressed: Bool { decoder != nil }
+    /// Whether the body is compressed, and its compressed data has not come to its end.
+    var isCutShort: Bool { decoder?.isComplete == false }
 
     func digest(_ algorithm: Digest.Algorithm) async throws -> String { try await begun.digest(algorithm) }
 
@@ -100,7 +125,7 @@ actor PartialFile {
     /// Deletes the bytes, so that the next request asks for the whole file. This works in a cancelled task too.
     func discard() async {
         await sink?.abandon()
-        (sink, state) = (nil, PartialState())
+        (sink, state, decoder, bytes) = (nil, PartialState(), nil, 0)
     }
 
     /// Keeps the bytes for the next attempt, if it can resume from them. This works in a cancelled task too.
