@@ -90,9 +90,7 @@ def test_a_dump_has_no_trace_of_an_erased_person(rig: Rig) -> None:
     closing = (f"/v1/limits/subject.{name}.{person}/close", {"for_ms": 60_000, "reason": f"{person} asked"}, f"close-{person}")
     assert admin.send("POST", *closing).status == 200
     rig.gaia("cron", "set", f"digest-{person}", "--every", "@yearly", "--type", f"{name}.a.v1", "--subject", person)
-    rig.gaia("pause", name, "--reason", f"for {person}")
-    for run in f"welcome-{person}", f"unknown-{person}":
-        assert admin.send("POST", f"/v1/runs/{run}/cancel", {"reason": f"{person} left"}, request_id()).status == 200
+    assert admin.send("POST", f"/v1/runs/welcome-{person}/cancel", {"reason": f"{person} left"}, request_id()).status == 200
     rig.gaia("job", "cancel", f"{name}/later", "--reason", f"{person} left")
     signed_in = urllib3.request(
         "POST", f"{admin.url}/sign-in", body=f"token={admin.token}", headers={"Origin": admin.url}, redirect=False

@@ -369,3 +369,18 @@ language sql as $$ insert into gaia.leader (term, name) values (1, 'test') $$;
 -- Lets bulk actions count their jobs at once. They would wait until the queues have been read, but a test of the ledger has no broker.
 create or replace function fixture.pretend_queues_read() returns void
 language sql as $$ update gaia.bulk_action set unread = '{}' $$;
+
+-- Gives the grants of a role the ids that a dump from another server has.
+create or replace function fixture.move_grants(the_role text) returns void
+language plpgsql as $$
+begin
+    update gaia.role_grant set role_id = 1, server_id = 1 where role = the_role;
+end $$;
+
+-- Makes the lines under Activity, and their requests, like those that release 0.1.0 has stored.
+create or replace function fixture.forget_whom_lines_are_about() returns void
+language plpgsql as $$
+begin
+    update gaia.operator_action set people = null;
+    update gaia.request set target = null, people = null;
+end $$;

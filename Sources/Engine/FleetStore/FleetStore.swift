@@ -80,6 +80,7 @@ import PostgresClient
 /// | `gaia.overlapping_jobs` | `Retry` | a retry takes only one tick of a schedule whose ticks must not overlap |
 /// | `gaia.overlapping_job` | `Retry` | an old tick must not run again beside the current one |
 /// | `gaia.hold_schedules` | `Retry` | no tick can start while an old one is being retried |
+/// | `gaia.people_of_schedule` | `Control` | a line under Activity stores whom its schedule is for |
 /// | `gaia.exclusive_schedule` | `Control` | a bulk retry takes one tick of such a schedule at a time |
 /// | `gaia.overlapping_job` | `Control` | a bulk retry waits while another tick runs, and to resolve a step is refused then |
 /// | `gaia.hold_schedules` | `Control` | no tick can start while they run a job of an old one again |

@@ -57,6 +57,7 @@ public final class Worker: Service {
     let limits: LimitClient
     let workflows: LedgerWorkflows
     let senderCheck: JobContext.SenderCheck
+    let markedNames: MarkedNameCheck
     let steps: StepStore
     /// Nil if none of its subsystems opens roots.
     let roots: RootWatch?
@@ -181,6 +182,7 @@ public final class Worker: Service {
         locks = LockClient(store: store, logger: logger)
         workflows = LedgerWorkflows(store: store)
         senderCheck = { [store] in try await store.senderRefusal(of: $0, kind: $1, name: $2) }
+        markedNames = MarkedNameCheck(definitions, store: store)
         steps = StepStore(store, shared: configuration.shared)
         limits = LimitClient(store: store, worker: configuration.name, logger: logger)
         roots = owned.compactMap { ($0 as? any RootOwner)?.workerRoots }.first.map { [store] in

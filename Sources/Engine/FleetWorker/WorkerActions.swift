@@ -137,6 +137,12 @@ extension Worker {
         configuration.fault?.reach(.running, CollectionOfOne(arrival.job.key))
         // The worker can have lost a root while the job waited here for a slot.
         if roots?.rootsIfLacking(for: arrival) != nil { return .handedBack }
+        do {
+            if let failure = try await markedNames.failure(of: run) { return Outcome(error: failure, of: arrival.run) }
+        } catch {
+            logger.warning("cannot check the grants for \(run.identity), so it waits: \(error)", metadata: metadata(run))
+            return .handedBack
+        }
         let trace = trace(run)
         let claimant = LockClaimant(job: arrival.identity, token: ownership.token, owner: run.owner)
         let enqueued = EnqueuedJobs(workflows)

@@ -65,6 +65,15 @@ package struct MemoryFeature: Feature {
         ]
     }
 
+    package func holdings(of principal: String, in store: FleetStore) async throws -> [String] {
+        let count = try await store.pool.execute(SQL.heldBy(principal: principal))
+        return count == 0 ? [] : ["\(count) \(count == 1 ? "memory" : "memories")"]
+    }
+
+    package func removeHoldings(of principal: String, in store: FleetStore) async throws {
+        while try await store.pool.execute(SQL.deleteHeld(principal: principal)) > 0 {}
+    }
+
     package func tools(_ context: MCPContext) -> MCPToolSet? {
         MCPToolSet(instructions: MemoryTools.instructions, tools: MemoryTools(context: context).tools)
     }

@@ -112,14 +112,16 @@ struct TokenCommand: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
             commandName: "remove", abstract: "Remove a token.",
             discussion:
-                "Its requests, sockets and sign-ins end within seconds. A new token with its name inherits nothing.")
+                "Its requests, sockets and sign-ins end within seconds. A new token with its name inherits nothing. "
+                + "If it owns other tokens or memories, the command lists them and removes nothing, unless you add --all.")
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The token's name.") var name: String
+        @Flag(help: "Also remove the tokens that it owns, and delete the memories of all these tokens.") var all = false
 
         func run() async throws {
-            _ = try await settings.load().perform(RemoveToken(name))
-            Terminal.print("the token \(name) was removed")
+            let removed = try await settings.load().perform(RemoveToken(name, all: all))
+            Terminal.print("\(all ? removed.summary : "the token \(name) was removed")")
         }
     }
 

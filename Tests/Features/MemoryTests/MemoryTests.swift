@@ -157,7 +157,7 @@ struct MemoryTests {
                 #expect(answer.status / 100 == (isAccepted ? 2 : 4), "\(number): \(answer)")
             }
 
-            _ = try await client.gaia("token", "remove", "tutor")
+            _ = try await client.gaia("token", "remove", "tutor", "--all")
             #expect(try await client("GET", "?user=ada", as: web.addToken("tutor", "memory")).ids == [])
         }
     }

@@ -71,7 +71,8 @@ from gaia.pick(
 -- null: reply_to, correlation_id, subject, traceparent, producer, backoff, group_name, run, headers
 -- not null: taken_at
 -- Returns the jobs that were picked for one request of a worker, in starting order.
-select entry.subsystem, entry.key, taken_at, job.type, payload, reply_to, correlation_id, job.subject, traceparent, producer,
+select entry.subsystem, entry.key, taken_at, job.type, payload, reply_to, correlation_id, job.subject, traceparent,
+    case when starts_with(producer, 'cron ') then producer else coalesce(sender, producer) end as producer,
     backoff, job.priority, job.group_name, group_skips, claimed_at is null as is_new,
     greatest(0, date_part('epoch', now() - greatest(since, retried_at, due_at)) * 1000)::int8 as age_ms, run, was_abandoned,
     headers::text as headers

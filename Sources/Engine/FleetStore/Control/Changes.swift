@@ -7,6 +7,8 @@ package struct Change: Sendable {
     package var verb: String
     package let target: String
     package var targetKind = OperatorAction.TargetKind.other
+    /// Whom it is about, if its target does not say. Erasing that person also changes the stored answer.
+    package var subject: String?
     /// A request is late, and is refused, if another one with the same scope was sent after it and has arrived first. The default is
     /// the noun of the verb and the target, such as `limit api.*` for `set limit`. Nil if the order does not matter.
     package var scope: String?
@@ -88,8 +90,8 @@ extension FleetStore {
     /// - Parameters:
     ///   - check: refuses a request that is not allowed, and can complete the change's scope.
     ///   - outcome: what has happened, in a sentence, and whether that was a change.
-    ///   - body: gets the id of the line under Activity. Its answer is kept for a day. An erasure finds only a person's id in
-    ///     it, so it must have no content of a job and no other personal data.
+    ///   - body: gets the id of the line under Activity. Its answer is kept for a day. An erasure finds only the change's target
+    ///     and subject in it, so it must have no content of a job and no other personal data.
     /// - Throws: ``RequestRefusal``.
     package func once<Answer: Codable & Sendable>(
         _ change: Change, for request: ChangeRequest, check: (inout Change) async throws -> Void = { _ in },
@@ -129,7 +131,7 @@ extension FleetStore {
             let (text, isChange) = outcome(answer)
             try await pool.execute(
                 SQL.requestEnd(
-                    outcome: text, actionID: line, bindsOthers: isChange || request.isFromOperator,
+                    outcome: text, subject: change.subject, actionID: line, bindsOthers: isChange || request.isFromOperator,
                     answer: PayloadCoding.encode(answer), principal: principal, id: id))
             return answer
         }

@@ -13,7 +13,9 @@ create table gaia.operator_action (
     -- What the target is, if a page treats it specially: 'run', 'bulk_action', 'lock', or a kind that a feature has added.
     target_kind text not null default 'other',
     -- Null if the process or its connection failed before it stored the outcome. Then we cannot tell whether the action happened.
-    outcome text
+    outcome text,
+    -- Whom the line is about, as in gaia.job.people: see gaia.people_of_target. Null if release 0.1.0 has written it.
+    people bigint[]
 );
 
 create index operator_action_target on gaia.operator_action (target, id);
@@ -40,6 +42,9 @@ create table gaia.request (
     binds_others boolean not null default true,
     -- The answer as JSON. Null while a change that takes several transactions is in progress, or if it was interrupted.
     answer text,
+    -- The target and the people of its line under Activity, because the answer can name them. `people` is null as there.
+    target text,
+    people bigint[],
     primary key (sender, id)
 );
 

@@ -16,19 +16,31 @@ select gaia.begin_request(
 update gaia.request set is_released = true where sender = gaia.request_sender(@principal) and id = gaia.request_id(@id);
 
 -- name: requestEnd :count
--- null: @action_id
+-- null: @action_id, @subject
 -- Stores a request's answer, and the outcome in its audit row. We delete the audit row if nothing changed and no operator sent the request.
--- @binds_others: whether it changed something or came from an operator.
+-- @binds_others: whether it changed something or came from an operator. @subject: whom it is about, if its target does not say.
 with shown as (
-    update gaia.operator_action set outcome = @outcome where id = @action_id and @binds_others
+    -- The change can have created its target.
+    update gaia.operator_action
+    set outcome = @outcome, people = array(
+        select distinct person
+        from unnest(people || gaia.people_of_target(verb, target, target_kind) || hashtextextended(@subject::text, 0)) person
+        where person is not null)
+    where id = @action_id and @binds_others
+    returning target, people
 ), not_shown as (
-    delete from gaia.operator_action where id = @action_id and not @binds_others
+    delete from gaia.operator_action where id = @action_id and not @binds_others returning target, people
+), line as (
+    table shown union all table not_shown
 )
-update gaia.request set answer = @answer, binds_others = @binds_others
+update gaia.request
+set answer = @answer, binds_others = @binds_others, target = (select target from line), people = coalesce((select people from line), '{}')
 where sender = gaia.request_sender(@principal) and id = gaia.request_id(@id);
 
 -- name: actionBegin :one
-insert into gaia.operator_action (actor, verb, target, target_kind) values (@actor, @verb, @target, @target_kind) returning id;
+insert into gaia.operator_action (actor, verb, target, target_kind, people)
+values (@actor, @verb, @target, @target_kind, coalesce(gaia.people_of_target(@verb, @target, @target_kind), '{}'))
+returning id;
 
 -- name: actionList :many
 -- returns: OperatorAction

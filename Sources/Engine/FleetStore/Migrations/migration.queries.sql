@@ -57,6 +57,9 @@ begin
     if to_regproc('gaia.protect_counters') is not null then
         perform gaia.protect_counters();
     end if;
+    if to_regproc('gaia.bind_grants') is not null then
+        perform gaia.bind_grants();
+    end if;
 end $$;
 
 -- name: migrationTableExists :one

@@ -58,7 +58,8 @@ extension FleetStore {
         }
     }
 
-    /// Removes a person's id from Activity, from the answers that are kept for repeated requests, and from the reasons of operators.
+    /// Removes a person's id from the lines under Activity that are about them, and from the answers that are kept for repeats of
+    /// those requests. Call it before you erase their jobs and schedules.
     ///
     /// - Returns: how many records had it.
     package func eraseRecords(of person: String) async throws -> Int {

@@ -177,7 +177,7 @@ begin
     return coalesce(cardinality(keys), 0);
 end $$;
 
--- Replaces a person's id in a text that an operator or the fleet has written. Letters and digits beside it make it another word.
+-- Removes a person's id from the name of something that is about them. Letters and digits beside the id make it another word.
 create or replace function gaia.without_id(sentence text, person text) returns text
 language sql immutable as $$
     select case when strpos(sentence, person) = 0 then sentence else regexp_replace(

@@ -72,47 +72,45 @@ with screened as materialized (
 select rest is distinct from payload as names_erased, nullif(rest, payload) as rest from screened order by position;
 
 -- name: eraseRecords :one
--- Removes a person from what the fleet records about requests. Their targets, answers and reasons are free text, such as the name of a
--- limit or a run, so we look for the id in them. Returns how many rows had it.
-with actions as (
-    -- `actor` is the person's id if they have signed in to the pages.
-    update gaia.operator_action
-    set target = gaia.without_id(target, @person::text), outcome = gaia.without_id(outcome, @person),
-        actor = case when actor = @person then '(erased)' else actor end
-    where (target, outcome) is distinct from (gaia.without_id(target, @person), gaia.without_id(outcome, @person)) or actor = @person
+-- Removes a person's id from the records that are about them, and returns how many there were. It must run before their jobs and
+-- schedules are erased, because it asks the ledger again: a job can have arrived after the request to cancel it.
+with person as (
+    select array[@person::text, 'user:' || @person] as subjects,
+        array[hashtextextended(@person, 0), hashtextextended('user:' || @person, 0)] as hashes
+), lines as materialized (
+    select id, at, target
+    from gaia.operator_action, person, lateral (
+        select case when strpos(target, @person) > 0 then gaia.people_of_target(verb, target, target_kind) else '{}' end) known (derived)
+    where (people || derived) && hashes
+        -- Release 0.1.0 has not stored whom a line is about. If its job, run or schedule is gone too, only the name can tell.
+        or people is null and derived is null and target <> gaia.without_id(target, @person)
+), actions as (
+    update gaia.operator_action action
+    set target = gaia.without_id(action.target, @person),
+        outcome = replace(outcome, action.target, gaia.without_id(action.target, @person)),
+        people = case when people is not null then array(select unnest(people) except select unnest(hashes) from person) end
+    from lines where action.id = lines.id
     returning 1
 ), requests as (
     -- The row stays, because a repeat of its request must still change nothing.
-    update gaia.request set answer = gaia.json_without_id(answer, @person)
-    where case when strpos(replace(answer, '\/', '/'), substring(to_json(@person)::text from '^"(.*)"$')) > 0
-        then answer <> gaia.json_without_id(answer, @person) end
+    update gaia.request
+    set answer = gaia.json_without_id(answer, @person), target = gaia.without_id(target, @person),
+        people = array(select unnest(people) except select unnest(hashes))
+    from person
+    where people && hashes or target in (select target from lines)
+        -- A request of release 0.1.0 has begun in the same transaction as its line. A weight has its subject only in the answer.
+        or people is null and (begun_at in (select at from lines) or strpos(answer, '"subject":' || to_json(@person)::text) > 0)
     returning 1
 ), bulk_actions as (
-    update gaia.bulk_action
-    set reason = gaia.without_id(reason, @person), actor = case when actor = @person then '(erased)' else actor end
-    where reason <> gaia.without_id(reason, @person) or actor = @person
-    returning 1
-), cancellations as (
-    update gaia.cancellation set reason = gaia.without_id(reason, @person) where reason <> gaia.without_id(reason, @person) returning 1
+    update gaia.bulk_action set reason = '(erased)' from person where filter ->> 'subject' = any (subjects) returning 1
 ), runs as (
-    -- The leader needs a run's name to cancel the jobs that it still has. Later jobs are found by the hash.
-    update gaia.run_cancellation request
-    set reason = gaia.without_id(reason, @person),
-        run = case when run = gaia.without_id(run, @person) or exists (select from gaia.job where job.run = request.run) then run end
-    where reason <> gaia.without_id(reason, @person)
-        or run <> gaia.without_id(run, @person) and not exists (select from gaia.job where job.run = request.run)
-    returning 1
+    -- Erasing the last job of a run does this too, but retention can have deleted the jobs.
+    update gaia.run_cancellation request set run = null, reason = '(erased)'
+    where run in (select target from lines) and not exists (select from gaia.job where job.run = request.run)
 ), dead_letters as (
-    update gaia.dead_letter set subject = null, run = case when run = gaia.without_id(run, @person) then run end
-    where subject <> gaia.without_id(subject, @person) or run <> gaia.without_id(run, @person)
-), pauses as (
-    update gaia.pause set reason = gaia.without_id(reason, @person) where reason <> gaia.without_id(reason, @person) returning 1
-), closed as (
-    update gaia.limit_closed set reason = gaia.without_id(reason, @person) where reason <> gaia.without_id(reason, @person) returning 1
+    update gaia.dead_letter set subject = null, run = null from person where subject = any (subjects) returning 1
 )
-select count(*) from (
-    table actions union all table requests union all table bulk_actions union all table cancellations union all table runs
-    union all table pauses union all table closed) changed;
+select count(*) from (table actions union all table requests union all table bulk_actions union all table dead_letters) changed;
 
 -- name: eraseJobs :one
 select gaia.erase_jobs(@person, @jobs_max);

@@ -10,9 +10,37 @@ language sql stable as $$ select coalesce(nullif(current_setting('role'), 'none'
 create or replace function gaia.needs_grants(the_role name) returns boolean
 language sql stable as $$ select not has_table_privilege(the_role, 'gaia.role_grant'::regclass, 'update') $$;
 
+-- Identifies the server that has given out the OIDs of roles. Its standbys have the same id. Null if the provider hides it.
+create or replace function gaia.server_id() returns bigint
+language plpgsql stable as $$
+begin
+    return (pg_control_system()).system_identifier;
+exception when insufficient_privilege or undefined_function then
+    return null;
+end $$;
+
+-- Whether the role that got these grants has been dropped or renamed.
+create or replace function gaia.has_lost_role(given gaia.role_grant) returns boolean
+language sql stable as $$
+    select case when given.role_id = to_regrole(quote_ident(given.role)) then false
+        else coalesce(given.server_id = gaia.server_id(), false) end
+$$;
+
+-- Ties grants that have come from another server, or have only a name, to the role that has this name here. `gaia migrate` calls it.
+create or replace function gaia.bind_grants() returns void
+language plpgsql as $$
+begin
+    delete from gaia.role_grant given where to_regrole(quote_ident(role)) is not null and gaia.has_lost_role(given);
+    update gaia.role_grant set role_id = to_regrole(quote_ident(role)), server_id = gaia.server_id()
+    where to_regrole(quote_ident(role)) is not null and server_id is distinct from gaia.server_id();
+end $$;
+
 -- The rows of gaia.role_grant that apply to the caller.
 create or replace function gaia.caller_grants() returns setof gaia.role_grant
-language sql stable as $$ select * from gaia.role_grant where pg_has_role(gaia.caller(), to_regrole(quote_ident(role)), 'usage') $$;
+language sql stable as $$
+    select * from gaia.role_grant given
+    where pg_has_role(gaia.caller(), to_regrole(quote_ident(role)), 'usage') and not gaia.has_lost_role(given)
+$$;
 
 -- Returns ROOT:PATH without `.` and repeated slashes, as `RootedPath` does in Swift. Null if the path is absolute, has `..` or has no root.
 create or replace function gaia.normal_path(path text) returns text
@@ -298,7 +326,9 @@ begin
         raise exception 'grants would not restrict the role %, because it can write the tables of the fleet', role
             using errcode = 'invalid_parameter_value', hint = 'give the application a role of its own (docs/how-to/database.md)';
     else
-        insert into gaia.role_grant values (role, array(select distinct given from unnest(grants) given order by given))
-        on conflict on constraint role_grant_pkey do update set grants = excluded.grants;
+        insert into gaia.role_grant
+        values (role, array(select distinct given from unnest(grants) given order by given), to_regrole(quote_ident(role)), gaia.server_id())
+        on conflict on constraint role_grant_pkey
+        do update set grants = excluded.grants, role_id = excluded.role_id, server_id = excluded.server_id;
     end if;
 end $$;

@@ -9,7 +9,11 @@
 create table gaia.role_grant (
     -- A name and not an OID, so that a dump can be restored on another server.
     role name primary key,
-    grants text[] not null
+    grants text[] not null,
+    -- A role can be dropped, and another created with its name. So we also store its OID, and the server on which that OID is valid.
+    -- On another server, and while these are null, only the name counts: see gaia.bind_grants.
+    role_id oid,
+    server_id bigint
 );
 
 -- Jobs for which the grant enqueue: is not enough. Each feature adds its own rows.

@@ -7,3 +7,7 @@ select gaia.sender_refusal(@subsystem, @key, @kind, @name) as refusal;
 
 -- name: senderSet :count
 update gaia.job set sender = @sender where subsystem = @subsystem and key = @key;
+
+-- name: namesRefusal :optional
+-- null: refusal
+select gaia.names_refusal(coalesce(job.sender, job.producer), @kinds, @names) as refusal from gaia.job_by_key(@subsystem, @key) job;

@@ -71,3 +71,13 @@ begin
     from (select *, first_value(names[1]) over (partition by schedule order by running is not null, run) as first_job from judged) ranked
     where running is not null or first_job <> names[1];
 end $$;
+
+-- Whom a schedule is for, as hashes like those in gaia.job.people. Null if there is no such schedule.
+create or replace function gaia.people_of_schedule(the_name text) returns bigint[]
+language plpgsql stable as $$
+begin
+    return (
+        select array(
+            select hashtextextended(person, 0) from unnest(gaia.people_in(type, payload) || subject::text) person where person is not null)
+        from gaia.cron where name = the_name);
+end $$;

@@ -23,6 +23,13 @@ select gaia.memory_change(
 -- Deletes all memories of @user, or the one with @id.
 select gaia.memory_delete(@principal, @user::text, @id::int8);
 
+-- name: heldBy :one
+select coalesce(sum(memories), 0)::int8 from gaia.memory_user where principal = @principal;
+
+-- name: deleteHeld :count
+-- Deletes the memories of some users of a principal.
+select gaia.memory_delete(principal, name, null) from (select * from gaia.memory_user where principal = @principal limit 20) users;
+
 -- name: forget :one
 -- null: deleted
 select gaia.memory_forget(@person, 1000) as deleted;

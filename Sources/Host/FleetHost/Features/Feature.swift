@@ -65,6 +65,10 @@ package protocol Feature: Sendable {
     /// Erases what it has about a person, for all principals, and names what it cannot erase. It must be safe to repeat. The
     /// person's jobs are erased before, and no new ones run. It is also called while the feature is off, if its schema is current.
     func forget(_ person: String, in store: FleetStore) async throws -> [Erasure]
+    /// What only this token can reach, such as `3 memories`. While it has something, it cannot be removed by itself.
+    func holdings(of principal: String, in store: FleetStore) async throws -> [String]
+    /// Deletes that, in the transaction that removes the token.
+    func removeHoldings(of principal: String, in store: FleetStore) async throws
     /// Tools for a model, which talks to the fleet through the Model Context Protocol.
     func tools(_ context: MCPContext) -> MCPToolSet?
     /// Services that run in each worker, dispatcher and web process. They stop before the process closes its store.
@@ -96,6 +100,8 @@ extension Feature {
     package func web(_: WebContext) throws -> (any WebPart)? { nil }
     package func duties(_: DutyContext, settings _: FleetConfiguration) throws -> [Duty] { [] }
     package func forget(_: String, in _: FleetStore) async throws -> [Erasure] { [] }
+    package func holdings(of _: String, in _: FleetStore) async throws -> [String] { [] }
+    package func removeHoldings(of _: String, in _: FleetStore) async throws {}
     package func tools(_: MCPContext) -> MCPToolSet? { nil }
     package func services(beside _: FleetProcess) throws -> [any Service] { [] }
     package func services(in _: DevelopmentFleet) async throws -> [any Service] { [] }

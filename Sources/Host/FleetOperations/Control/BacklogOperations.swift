@@ -80,7 +80,9 @@ package struct SetWeight: ChangingOperation {
     }
 
     /// Without the subject, because viewers see Activity, also if the subjects of a type are hidden from them.
-    package var change: Change { Change("set weight", on: subsystem) { $0.scope = "weight \(subsystem) \(subject)" } }
+    package var change: Change {
+        Change("set weight", on: subsystem) { ($0.scope, $0.subject) = ("weight \(subsystem) \(subject)", subject) }
+    }
 
     package func check(in _: OperationContext) throws {
         try checkSubject(subject)

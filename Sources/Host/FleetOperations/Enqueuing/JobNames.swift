@@ -1,6 +1,7 @@
 import Digests
 import FleetDispatcher
 import FleetModel
+import FleetStore
 import FleetWeb
 import HTTPTypes
 
@@ -73,23 +74,24 @@ extension Caller {
 
     /// Requires a grant for each path, credential and command in a payload.
     func requireNames(in document: JobDocument, _ marks: PayloadMarks?) throws {
+        if marks == nil, !canBeCheckedLater {
+            throw Problem(
+                .forbidden, code: "not_for_users",
+                "the fleet has no schema for \(document.job.type), and this JWT has too many grants for files, credentials and "
+                    + "commands to check the job later; use fewer, or start a worker that registers the type")
+        }
         for name in marks?.names(in: RawJSON(unchecked: document.payload)) ?? [] {
-            switch name.mark {
-            case .credential: try require(name: Grant("credential", name.text))
-            case .usedSignIn: try require(name: Grant("credential", "use-sign-in/\(name.text)"))
-            case .savedSignIn: try require(name: Grant("credential", "save-sign-in/\(name.text)"))
-            case .command: try require(name: Grant("command", name.text))
-            case .readPath, .writePath:
-                let kind = name.mark == .readPath ? "read-file" : "write-file"
-                if let grant = Grant(kind, path: name.text) {
-                    try require(name: grant)
-                } else if !has(Grant(kind, "*")) {
-                    // We cannot tell where it leads, so no narrower grant covers it.
-                    let flaw =
-                        "the payload is not valid for \(document.job.type): '\(name.place.prefix(200))' is not a valid path; "
-                        + "write ROOT:PATH, such as data:reports/may.csv, without '..'"
-                    throw EnqueueResult(document.job, .invalid, flaw).problem
-                }
+            let (kind, text) = name.grant
+            if name.mark != .readPath, name.mark != .writePath {
+                try require(name: Grant(kind, text))
+            } else if let grant = Grant(kind, path: text) {
+                try require(name: grant)
+            } else if !has(Grant(kind, "*")) {
+                // We cannot tell where it leads, so no narrower grant covers it.
+                let flaw =
+                    "the payload is not valid for \(document.job.type): '\(name.place.prefix(200))' is not a valid path; "
+                    + "write ROOT:PATH, such as data:reports/may.csv, without '..'"
+                throw EnqueueResult(document.job, .invalid, flaw).problem
             }
         }
     }

@@ -81,15 +81,15 @@ package struct ForgetPerson: ChangingOperation {
     }
 
     private func eraseLedger(_ store: FleetStore) async throws -> [Erasure] {
+        let records = try await store.eraseRecords(of: person)
         let schedules = try await store.eraseSchedules()
         let jobs = try await store.eraseJobs(of: person, patience: Self.patience)
-        let records = try await store.eraseRecords(of: person)
         let locked = Erasure("ledger", .stays, "jobs that another transaction keeps locked (\(jobs.locked))")
         return [
             Erasure("ledger", .removed, "contents of jobs, or the person's entries in them", count: jobs.erased),
             Erasure("ledger", .removed, "schedules, or the person's entries in them", count: schedules),
             Erasure(
-                "ledger", .removed, "the id in Activity, in the answers to requests and in reasons", count: records),
+                "ledger", .removed, "the id in lines of Activity and in stored answers", count: records),
         ] + (jobs.locked > 0 ? [locked] : [])
     }
 
@@ -108,7 +108,7 @@ package struct ForgetPerson: ChangingOperation {
         Erasure("ledger", .unreachable, "the SHA-256 of the id, by which new jobs of the person are cancelled"),
         Erasure(
             "ledger", .unreachable,
-            "jobs that do not declare the person or are unreadable, and ids in names that you chose"),
+            "jobs that do not declare the person or are unreadable, and ids in names and reasons that you chose"),
         Erasure("queues", .unreachable, "dead-lettered signals, which declare nobody; see 'gaia dead list'"),
         Erasure("logs", .unreachable, "keys and paths that you chose, and why messages were rejected; also in traces"),
         Erasure(

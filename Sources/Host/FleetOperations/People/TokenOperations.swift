@@ -7,6 +7,7 @@ import HTTPTypes
 import PostgresClient
 
 // Nobody gets more through these operations than they have: no other grant, no longer life, no higher limit, no other identity.
+// Nor do they keep more: a token cannot be removed, or lose a right, while a token that it owns has that right.
 //
 // The client makes each secret and sends it. So no stored answer contains one, and a repeat after a lost answer has the same secret.
 
@@ -103,21 +104,43 @@ package struct SetToken: ChangingOperation {
     }
 
     package func run(in context: OperationContext) async throws -> ChangeSummary {
+        try await context.store.lockTokens()
         let (grants, own) = (try newGrants(context), try await context.ownToken())
         let limits = TokenLimits(
             lifetime: lifetimeMs.map { .milliseconds($0) }, rate: rate ?? own?.rate, quota: quota ?? own?.quota)
         let rights =
             grants.map { ", with the grants \($0.map(\.description).joined(separator: " ").prefix(200))" } ?? ""
         guard let secret else {
-            _ = try await context.token(name)
+            let before = try await context.token(name)
             try await context.store.setToken(name, grants: grants, limits: limits)
+            try await refuseIfOwnedTokensKeepMore(than: before, context)
             return ChangeSummary("The token was changed\(rights).")
         }
-        if try await context.store.addToken(name, secret: secret, grants: grants ?? [], limits: limits) != nil {
+        let added = try await context.store.addToken(
+            name, secret: secret, grants: grants ?? [], limits: limits, owners: own?.ownersOfItsTokens ?? [])
+        if added != nil {
             return ChangeSummary("The token was added\(rights).")
         }
         throw Problem(
             .conflict, "there is already a token '\(name)'; choose another name. To change it: gaia token set")
+    }
+
+    /// Follows the change, which a refusal rolls back. What an admin has given to an owned token beyond its owner's rights does not count.
+    private func refuseIfOwnedTokensKeepMore(than before: StoredToken, _ context: OperationContext) async throws {
+        let (after, kinds) = (try await context.token(name), context.settings.features.grants)
+        func has(_ token: StoredToken, _ grant: Grant) -> Bool {
+            Caller(principal: token.principal, name: token.name, grants: token.grants, kinds: kinds).has(grant)
+        }
+        func end(_ token: StoredToken) -> Int64 { token.expiresAt?.microsecondsSinceUnixEpoch ?? .max }
+        let left = try await context.tokens(ownedBy: after).filter { owned in
+            owned.grants.contains { has(before, $0) && !has(after, $0) }
+                || end(owned) > end(after) && end(after) < end(before)
+        }
+        if left.isEmpty { return }
+        throw Problem(
+            .conflict, code: "token_owns",
+            "nothing was changed, because \(listed(left)) would keep what '\(name)' loses; "
+                + "change or remove them first, or take them over with: gaia token rotate")
     }
 }
 
@@ -145,7 +168,10 @@ package struct RotateToken: ChangingOperation {
     }
 
     package func run(in context: OperationContext) async throws -> ChangeSummary {
+        try await context.store.lockTokens()
+        let own = try await context.ownToken()
         try await context.store.rotateToken(name, secret: secret, keeping: .milliseconds(keepMs))
+        try await context.store.setOwners(ofToken: name, to: own?.ownersOfItsTokens ?? [])
         let end = keepMs == 0 ? "now" : "within \(Duration.milliseconds(keepMs).text)"
         return ChangeSummary("The token has a new secret. The old secret and its sign-ins end \(end).")
     }
@@ -154,18 +180,51 @@ package struct RotateToken: ChangingOperation {
 package struct RemoveToken: ChangingOperation {
     package static let endpoint = Endpoint(
         .delete, "/v1/tokens/{name}", needs: .grant(.operate), .admin,
-        "Remove a token. Only an admin can remove an admin's token.", errors: [404])
+        "Remove a token. Only an admin can remove an admin's token. If it owns tokens or memories, the answer is 409 `token_owns`.",
+        members: ["all": "Also remove the tokens that it owns, and delete the memories of all these tokens."],
+        errors: [404, 409])
     let name: String
+    let all: Bool?
 
-    package init(_ name: String) { self.name = name }
+    package init(_ name: String, all: Bool = false) { (self.name, self.all) = (name, all ? true : nil) }
 
     package var change: Change { Change("remove token", on: name) }
 
     package func check(in context: OperationContext) async throws { try await context.requireRemovable(name) }
 
     package func run(in context: OperationContext) async throws -> ChangeSummary {
-        try await context.store.removeToken(name)
-        return ChangeSummary("The token was removed.")
+        let store = context.store
+        try await store.lockTokens()
+        let token = try await context.token(name)
+        let owned = try await context.tokens(ownedBy: token)
+        // A feature that is off can still have its tables.
+        var features: [any Feature] = []
+        for feature in context.settings.features.all {
+            if !context.settings.features.isOn(feature.name), let schema = feature.schema,
+                try await store.schemaStatus([schema]).needsMigration
+            {
+                continue
+            }
+            features.append(feature)
+        }
+        if all != true {
+            var left = owned.isEmpty ? [] : [listed(owned)]
+            for feature in features { left += try await feature.holdings(of: token.principal, in: store) }
+            guard left.isEmpty else {
+                throw Problem(
+                    .conflict, code: "token_owns",
+                    "nothing was removed, because '\(name)' owns \(left.joined(separator: ", and ")). "
+                        + "To keep one of its tokens, give that a new secret with 'gaia token rotate'. "
+                        + "To remove it with all that it owns: \(shell: "gaia token remove \(name) --all")")
+            }
+        }
+        for each in owned { try await context.requireRemovable(each.name) }
+        for each in owned + [token] {
+            for feature in features { try await feature.removeHoldings(of: each.principal, in: store) }
+            try await store.removeToken(each.name)
+        }
+        return ChangeSummary(
+            owned.isEmpty ? "The token was removed." : "The token was removed, with \(listed(owned)).")
     }
 }
 
@@ -281,6 +340,10 @@ extension OperationContext {
         throw Problem(.notFound, "there is no token '\(name.prefix(100))'; to see all: gaia token list")
     }
 
+    fileprivate func tokens(ownedBy owner: StoredToken) async throws -> [StoredToken] {
+        try await store.tokens().filter { $0.owners.contains(owner.principal) }
+    }
+
     /// The caller's token. Nil for a command with its own connections.
     fileprivate func ownToken() async throws -> StoredToken? {
         guard let caller else { return nil }
@@ -300,7 +363,14 @@ extension OperationContext {
     }
 }
 
+private func listed(_ tokens: [StoredToken]) -> String {
+    let names = tokens.prefix(50).map(\.name).joined(separator: ", ")
+    return "the token\(tokens.count == 1 ? "" : "s") \(names)\(tokens.count > 50 ? " and \(tokens.count - 50) more" : "")"
+}
+
 extension StoredToken {
+    fileprivate var ownersOfItsTokens: [String] { owners + [principal] }
+
     fileprivate var isUnlimitedAdmin: Bool {
         grants.contains(.all) && expiresAt == nil && rate == nil && quota == nil
     }

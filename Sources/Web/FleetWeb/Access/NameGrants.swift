@@ -88,14 +88,27 @@ extension Caller {
 
     package var hasAllFiles: Bool { has(Grant("write-file", "*")) }
 
-    /// The producer of the jobs that it sends. If a job follows a symbolic link, its worker finds the caller's grants by this text: see
-    /// senders.functions.sql. The ledger must not name a user, and has no grants of users, so their jobs follow no links.
-    package var producer: String { hasAllFiles ? "gaia http" : namedProducer }
+    /// The producer of the jobs that it sends. Before a handler gets a marked name or follows a symbolic link, the ledger finds the
+    /// caller's grants by this text: see senders.functions.sql. The ledger has no grants of users, so their jobs carry them.
+    package var producer: String {
+        ["write-file", "credential", "command"].allSatisfy { has(Grant($0, "*")) } ? "gaia http" : namedProducer
+    }
 
     /// A caller that cannot read a type can repeat only its own jobs of that type. So these must name it, whatever its other grants are.
     package func producer(of type: JobType) -> String { has(Grant("read", type.name)) ? producer : namedProducer }
 
-    private var namedProducer: String { "gaia http \(user == nil ? principal : "user")" }
+    private var namedProducer: String {
+        if user == nil { return "gaia http \(principal)" }
+        let carried = grants.filter { ["read-file", "write-file", "credential", "command"].contains($0.kind) }
+        let text = "\(Self.userProducer) [\(carried.map(\.description).sorted().joined(separator: " "))]"
+        // The AMQP property `app_id` has the producer.
+        return text.utf8.count <= 255 ? text : Self.userProducer
+    }
+
+    private static let userProducer = "gaia http user"
+
+    /// False if its jobs cannot carry its grants.
+    package var canBeCheckedLater: Bool { user == nil || namedProducer != Self.userProducer }
 
     /// Whether no name of a job can be refused for lack of a grant.
     package var hasAllNames: Bool { GrantKind.ofNames.allSatisfy { has($0.whole) } }

@@ -5,7 +5,8 @@ import PostgresClient
 extension Schema {
     /// What `gaia web` needs besides the engine.
     package static let web = Schema(
-        name: "web", tables: EmbeddedText.tokens_sql, functions: [EmbeddedText.token_changes_sql])
+        name: "web", tables: EmbeddedText.tokens_sql, migrations: [EmbeddedText.migration_2_owners_sql],
+        functions: [EmbeddedText.token_changes_sql])
 }
 
 /// A row of `gaia.token`.
@@ -19,6 +20,8 @@ package struct StoredToken: Sendable {
     package let rate, quota: Int64?
     /// Counted only if it has a quota.
     package let requestsToday: Int64
+    /// The principals that can know its secret: the token that has added or last rotated it, and the owners of that one.
+    package let owners: [String]
 
     /// Nil for a valid name. It can be an e-mail address.
     package static func flaw(inName name: String) -> String? {
@@ -28,9 +31,9 @@ package struct StoredToken: Sendable {
 
     init(
         id: Int64, name: String, principal: String, grants: [String], createdAt: PostgresTimestamp,
-        expiresAt: PostgresTimestamp?, rate: Int64?, quota: Int64?, requestsToday: Int64
+        expiresAt: PostgresTimestamp?, rate: Int64?, quota: Int64?, requestsToday: Int64, owners: [String]
     ) {
-        (self.id, self.name, self.principal) = (id, name, principal)
+        (self.id, self.name, self.principal, self.owners) = (id, name, principal, owners)
         // A text that somebody has written into the table gives no right, and must not lock out all other tokens.
         self.grants = grants.compactMap { try? Grant(parsing: $0) }
         (self.createdAt, self.expiresAt) = (createdAt, expiresAt)
@@ -53,16 +56,16 @@ package struct TokenLimits: Sendable {
 extension FleetStore {
     /// - Returns: the token's id; nil if the name is taken.
     @discardableResult
-    package func addToken(_ name: String, secret: String, grants: [Grant], limits: TokenLimits = TokenLimits())
-        async throws -> Int64?
-    {
+    package func addToken(
+        _ name: String, secret: String, grants: [Grant], limits: TokenLimits = TokenLimits(), owners: [String] = []
+    ) async throws -> Int64? {
         // The principal goes into headers, addresses and commands without quotes.
         let plain = name.filter { $0 != "'" && $0 != "+" }
         let principal = "token:\(plain):\(AccessSecret.digits(bytes: 4))"
         return try await pool.execute(
             SQL.tokenAdd(
                 name: name, principal: principal, grants: Self.texts(grants), lifetime: limits.lifetime,
-                rate: limits.rate, quota: limits.quota, hash: AccessSecret.hash(secret)))
+                rate: limits.rate, quota: limits.quota, owners: owners, hash: AccessSecret.hash(secret)))
     }
 
     /// - Returns: false if there is no such token, here and below.
@@ -81,6 +84,13 @@ extension FleetStore {
     package func rotateToken(_ name: String, secret: String, keeping: Duration) async throws -> Bool {
         try await changeSecrets(SQL.tokenRotate(name: name, keeping: keeping, hash: AccessSecret.hash(secret))) > 0
     }
+
+    package func setOwners(ofToken name: String, to owners: [String]) async throws {
+        try await pool.execute(SQL.tokenSetOwners(owners: owners, name: name))
+    }
+
+    /// Until the transaction of the current request ends, no other can change a token.
+    package func lockTokens() async throws { try await pool.execute(SQL.accessLock()) }
 
     /// Whether the token has this secret, and no rotation has replaced it.
     package func token(_ name: String, hasSecret secret: String) async throws -> Bool {

@@ -6,9 +6,9 @@
 -- No row: the name is taken.
 -- A limit of 0 or null means no limit.
 with added as (
-    insert into gaia.token (name, principal, grants, expires_at, rate, quota)
+    insert into gaia.token (name, principal, grants, expires_at, rate, quota, owners)
     values (@name, @principal, @grants, now() + nullif(@lifetime_ms::int8, 0) * interval '1 ms',
-        nullif(@rate::int8, 0), nullif(@quota::int8, 0))
+        nullif(@rate::int8, 0), nullif(@quota::int8, 0), @owners)
     on conflict (name) do nothing
     returning id
 )
@@ -29,7 +29,7 @@ where name = @name;
 -- null: @name, rate
 -- Without @name, it lists all tokens.
 select t.id, t.name, t.principal, t.grants, t.created_at, t.expires_at, t.rate::int8, t.quota,
-    coalesce(u.requests, 0) as requests_today
+    coalesce(u.requests, 0) as requests_today, t.owners
 from gaia.token t
 left join gaia.token_usage u on u.token_id = t.id and u.day = floor(extract(epoch from now()) / 86400)
 where @name::text is null or t.name = @name
@@ -48,6 +48,9 @@ with token as (
     where s.token_id = token.id and (s.expires_at is null or s.expires_at > now())
 )
 insert into gaia.token_secret (hash, token_id) select @hash, id from token returning token_id;
+
+-- name: tokenSetOwners :count
+update gaia.token set owners = array_remove(@owners::text[], principal) where name = @name;
 
 -- name: tokenHasSecret :count
 select from gaia.token_secret s join gaia.token t on t.id = s.token_id

@@ -12,8 +12,13 @@ create table gaia.token (
     -- Requests a second.
     rate integer check (rate > 0),
     -- Requests a day (UTC).
-    quota bigint check (quota > 0)
+    quota bigint check (quota > 0),
+    -- The principals that can know its secret: the token that has added or last rotated it, and the owners of that one.
+    owners text[] not null default '{}'
 );
+
+-- The last grants of removed tokens. Their jobs and schedules still run, and are checked against these: see senders.functions.sql.
+create table gaia.removed_token (principal text primary key, grants text[] not null);
 
 -- A token has several secrets during a rotation, and one for each browser that has signed in with it.
 create table gaia.token_secret (

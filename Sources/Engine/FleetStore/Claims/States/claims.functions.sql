@@ -111,27 +111,44 @@ begin
         array_agg(owner.release) as releases, array_agg(entry.must_run_alone) as are_alone,
         array_agg(coalesce(declared.attempts_max, claim_taken.attempts_max, 10)) as attempts_max,
         array_agg(claim_taken.repeatable is not false and declared.repeatable is not false) as are_repeatable, array_agg(way) as ways,
-        sum(bytes) as bytes
+        sum(bytes) as bytes,
+        array_agg(given.key) filter (where case when needs_grants then
+            strpos(concat(declared.schema, owner.types ->> entry.type), '"gaia-') > 0 end) as marked_keys
     into locked
     from unnest(keys) as given (key)
     cross join lateral (
         select state, worker, epoch, type, must_run_alone from gaia.backlog where subsystem = the_subsystem and key = given.key offset 0
     ) entry
-    cross join lateral (select release from gaia.worker where id = entry.worker and epoch = entry.epoch and state <> 'gone' offset 0) owner
+    cross join lateral (
+        select release, types from gaia.worker where id = entry.worker and epoch = entry.epoch and state <> 'gone' offset 0) owner
     cross join lateral (
         select ctid as row_id, case when state = 'running' and worker = entry.worker and epoch = entry.epoch then 'own'
             when state = 'queued' and steps = 0 and num_nonnulls(
                     claimed_at, started_at, retried_at, not_before, deadline, deadline_at, expires_at, run, group_name) = 0
                 and not exists (select from gaia.cancellation where subsystem = the_subsystem and key = given.key offset 0) then 'plain'
-            else 'other' end as way, gaia.claim_bytes(job) as bytes
+            else 'other' end as way, gaia.claim_bytes(job) as bytes,
+            -- A job that has begun its steps must be able to finish or undo them.
+            state <> 'running' and steps = 0 and not steps_doubted and ends_as is null
+                and (coalesce(sender, producer) like 'gaia http %' or coalesce(sender, producer) like 'sql %') as needs_grants
         from gaia.job
         where subsystem = the_subsystem and key = given.key
           and (gaia.is_takeable(job) or state = 'running' and worker = entry.worker and epoch = entry.epoch)
         for no key update skip locked) stored
-    left join lateral (select attempts_max, repeatable from gaia.job_type where name = entry.type offset 0) declared on true
+    left join lateral (select attempts_max, repeatable, schema from gaia.job_type where name = entry.type offset 0) declared on true
     where entry.state = 'taken';
     if locked.bytes >= bytes_max then
         return null;
+    end if;
+    if locked.marked_keys is not null then
+        if (select bool_or(gaia.discard_ungranted(job, array_remove(array[declared.schema, owner.types ->> job.type], null)))
+            from unnest(locked.marked_keys) as marked (key)
+            cross join lateral gaia.job_by_key(the_subsystem, marked.key) job
+            left join lateral (select schema from gaia.job_type where name = job.type offset 0) declared on true
+            cross join lateral (
+                select types from gaia.worker where id = locked.workers[array_position(locked.keys, marked.key)] offset 0) owner)
+        then
+            return gaia.claim_taken(the_subsystem, keys, claim_taken.attempts_max, claim_taken.repeatable, bytes_max);
+        end if;
     end if;
 
     -- Most claims are the first of a job that nothing can stop. For those, this writes the same as gaia.claim_of, at half the cost.
