@@ -35,7 +35,8 @@ def check_outcomes(rig: Rig, admin: Client, type: str, refused: int) -> None:
     worker = register(admin, type, SCHEMA)
     assert worker.claim()["key"].endswith(f"k{refused}")
     keys = rig.sql("select key from gaia.job where type = %s and key not like %s", type, f"%k{refused}")
-    assert [ended(rig.fleet.handle(f"{rig.subsystem}/{key}")) for (key,) in keys] == [("discarded", 0, ["grant.missing"])] * refused
+    outcomes = [ended(rig.fleet.handle(f"{rig.subsystem}/{key}")) for (key,) in keys]
+    assert outcomes == [("discarded", 0, ["grant.missing"])] * refused
 
 
 @pytest.mark.parametrize("sender", ["token", "removed token", "user"])

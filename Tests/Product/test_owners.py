@@ -102,8 +102,8 @@ def test_an_erasure_changes_only_the_lines_about_its_person(rig: Rig, is_from_fi
     user = Client(admin.url, jwt.encode({"sub": person, "aud": "gaia", "exp": 2**32, "scope": "forget"}, JWT_SECRET))
     user.ok("POST", "/v1/forget", {"person": person})
 
-    lines = "select actor, target from gaia.operator_action where verb in ('cancel', 'set limit') and strpos(target, %s) > 0 order by id"
-    assert rig.sql(lines, name) == [
+    lines = "select actor, target from gaia.operator_action where verb in ('cancel', 'set limit') and strpos(target, %s) > 0"
+    assert rig.sql(f"{lines} order by id", name) == [
         (f"{person} (API)", f"{name}/order-{person}"),
         (f"{person} (API)", f"{name}/welcome-(erased)"),
         ("command", f"subject.{name}.(erased)"),

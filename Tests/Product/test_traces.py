@@ -21,7 +21,7 @@ def marks(text: str) -> set[str]:
 
 
 class SceneWithCredentials(Scene):
-    """The same jobs, but nothing is hidden, and each mark looks like a credential."""
+    """The same jobs, but their type is not hidden. Only some of the marks look like a credential."""
 
     def __init__(self, rig: Rig) -> None:
         super().__init__(rig)
@@ -34,16 +34,17 @@ class SceneWithCredentials(Scene):
             "url": f"https://ada:{mark}@example.org/?access_token={mark}",
             "body": f"user=ada&password={mark}",
             "steps": [{"do": "type", "selector": "#p", "text": mark}],
-            "credentials": ["github-token"],
+            "recovery_code": mark,
+            "links": [f"https://example.org/weather?appid={mark}", f"https://example.org/reset/{mark}"],
         }
         return {"type": f"{self.hidden}.a.v1", "key": key, "payload": payload}
 
     def finish(self, job: Any) -> None:
-        self.admin.ok("POST", f"/v1/jobs/{job['id']}/signals", {"name": "unread", "payload": {"otp": f"{MARK}-signal"}})
-        assert self.worker.ask("step", job, name="s", action="record", output={"accessToken": f"{MARK}-step"}).status == 200
-        self.worker.report("progress", job, note=f"token={MARK}-progress", log=[f"Cookie: {MARK}-log"], log_offset=0)
+        self.admin.ok("POST", f"/v1/jobs/{job['id']}/signals", {"name": "unread", "payload": {"word": f"{MARK}-signal"}})
+        assert self.worker.ask("step", job, name="s", action="record", output=[f"{MARK}-step"]).status == 200
+        self.worker.report("progress", job, note=f"{MARK}-progress", log=[f"{MARK}-log"], log_offset=0)
         if job["key"] == "bad":
-            self.worker.report("fail", job, kind="permanent", message=f"postgres://app:{MARK}-error@db refused")
+            self.worker.report("fail", job, kind="permanent", message=f"https://example.org/reset/{MARK}-error refused")
         else:
             self.worker.report("complete", job, output={"body": f'{{"refresh_token": "{MARK}-output"}}'})
 
@@ -58,7 +59,7 @@ def test_no_route_page_or_event_shows_a_viewer_a_credential(rig: Rig) -> None:
     seen = [("event", str(event)), *scene.pages(viewer), *scene.routes(viewer)]
     assert [(place, marks(text)) for place, text in seen if marks(text)] == []
     payload = viewer.ok("GET", f"/v1/jobs/{scene.hidden}/good")["payload"]
-    assert (payload["credentials"], payload["body"]) == (["github-token"], "user=ada&password=(hidden)")
+    assert (payload["links"], payload["steps"]) == (["(hidden)"] * 2, [dict.fromkeys(["do", "selector", "text"], "(hidden)")])
 
 
 def test_a_dump_has_no_trace_of_an_erased_person(rig: Rig) -> None:

@@ -100,7 +100,8 @@ package struct Schema: Sendable {
             Text.migration_2_role_ids_sql,
             Text.migration_3_people_sql,
         ]
-        return Schema(name: "engine", tables: tables.joined(separator: "\n"), migrations: migrations, functions: functions)
+        return Schema(
+            name: "engine", tables: tables.joined(separator: "\n"), migrations: migrations, functions: functions)
     }()
 
     /// FNV-1a, without indentation, empty lines and lines that are comments. So you can edit those without a migration.

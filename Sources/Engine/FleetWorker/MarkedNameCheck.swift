@@ -21,7 +21,8 @@ struct MarkedNameCheck: Sendable {
     /// Nil if the handler can run.
     func failure(of run: Run) async throws -> JobFailure? {
         let arrival = run.arrival
-        guard let producer = arrival.job.producer, Self.untrusted.contains(where: { producer.utf8.starts(with: $0.utf8) }),
+        guard let producer = arrival.job.producer,
+            Self.untrusted.contains(where: { producer.utf8.starts(with: $0.utf8) }),
             // A job that has begun its steps must be able to finish or undo them.
             !run.ownership.hasSteps, run.ownership.undoReason == nil,
             let names = marks[arrival.definition.type]?.names(in: RawJSON(unchecked: arrival.payload)), !names.isEmpty

@@ -140,7 +140,8 @@ extension Worker {
         do {
             if let failure = try await markedNames.failure(of: run) { return Outcome(error: failure, of: arrival.run) }
         } catch {
-            logger.warning("cannot check the grants for \(run.identity), so it waits: \(error)", metadata: metadata(run))
+            logger.warning(
+                "cannot check the grants for \(run.identity), so it waits: \(error)", metadata: metadata(run))
             return .handedBack
         }
         let trace = trace(run)

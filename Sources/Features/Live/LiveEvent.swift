@@ -18,7 +18,7 @@ struct LiveEvent: Sendable {
     /// Nil for a marker, which no client gets (see ``LiveStream``).
     let topic: TopicPattern.Words?
     let json: ByteBuffer
-    /// The same for viewers, if it has something that looks like a credential.
+    /// The same for viewers, if it has a note of a job.
     private(set) var masked: ByteBuffer?
 
     /// Markers go directly to the stream, so its name is their routing key.
@@ -56,10 +56,9 @@ struct LiveEvent: Sendable {
             }
         }
         // The other events of the fleet have no text that comes from a job.
-        guard about != nil, ["job.progress", "job.rejected", "session."].contains(where: delivery.routingKey.hasPrefix)
-        else { return }
+        guard about != nil, delivery.routingKey.hasPrefix("job.progress") else { return }
         let text = String(buffer: json)
-        let shown = ViewerMask.json(text)
+        let shown = ViewerMask(hiding: ["data", "data", "progress", "note"]).json(text)
         if shown != text { masked = ByteBuffer(string: shown) }
     }
 

@@ -31,7 +31,8 @@ struct PullPages: PageBuilder {
         let jobs: [HTML] = record.jobs.prefix(isBrief ? 1 : Self.linesMax).map { job in
             guard let identity = JobIdentity(job.id) else { return "" }
             let words: [String?] =
-                isBrief ? [] : [job.title, job.note].map { access.shown($0, of: identity.subsystem) }
+                isBrief || access.hides(identity.subsystem)
+                ? [] : [job.title, access.shown(job.note, of: identity.subsystem)]
             let facts: [String?] = [
                 job.fraction.map(Format.percent), Format.span(Double(job.runningMs) / 1_000),
             ]

@@ -23,12 +23,13 @@ package struct Question: Codable, Sendable {
     package let question: String
     package let answer: String?
 
-    /// Without what looks like a credential, unless the caller can read tasks.
+    /// Without the question and its answer, unless the caller can read tasks.
     fileprivate func shown(to access: JobAccess) -> Question {
         func shown(_ text: String?) -> String? { access.shown(text, of: SessionTask.type.name) }
         return Question(
-            number: number, task: task, title: shown(title) ?? "", session: session, state: state, ageMs: ageMs,
-            question: shown(question) ?? "", answer: shown(answer))
+            number: number, task: task, title: access.hides(SessionTask.type.name) ? "" : title, session: session,
+            state: state, ageMs: ageMs,
+            question: shown(question) ?? ViewerMask.hidden, answer: shown(answer))
     }
 
     var job: JobIdentity { JobIdentity(subsystem: SessionTask.type.subsystem, key: task) }
@@ -149,7 +150,7 @@ struct QuestionsPage: PageBuilder {
             let form = button("Answer", "answer", ["question": "\(asked.number)"], isPrimary: true, inputs: input)
             return [
                 """
-                \(HTML.link(to: asked.job))<small>\(content(asked.title, of: type, max: 200))</small>\
+                \(HTML.link(to: asked.job))<small>\(viewable(asked.title, of: type, max: 200))</small>\
                 <small>Asked by \(asked.session, max: 120), \(asked.age) ago</small>
                 """, "<blockquote>\(content(asked.question, of: type, max: 12_000))\(form)</blockquote>",
             ]

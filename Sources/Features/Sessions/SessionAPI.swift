@@ -57,10 +57,13 @@ struct ListSessions: FleetOperation {
     let name: String?
 
     func run(in context: OperationContext) async throws -> Answer {
-        let found = try await context.store.sessions(named: name, of: name == nil ? SessionTask.type.subsystem : nil)
+        var found = try await context.store.sessions(named: name, of: name == nil ? SessionTask.type.subsystem : nil)
         // Titles, paths and notes come from the content of jobs.
         if let hidden = found.flatMap(\.subsystems).first(where: context.access.hides) {
             throw Problem(.forbidden, "the jobs of \(hidden) are hidden for you; to see the workers: gaia worker list")
+        }
+        for session in found.indices where found[session].subsystems.contains(where: context.access.hidesTexts) {
+            for job in found[session].jobs.indices { found[session].jobs[job].note = nil }
         }
         return Answer(sessions: found)
     }

@@ -15,7 +15,7 @@ package struct SessionRecord: Sendable, Codable {
         package let runningMs: Int
         /// The last progress report.
         package let fraction: Double?
-        package let note: String?
+        package internal(set) var note: String?
     }
 
     package let name, kind, host: String
@@ -28,7 +28,7 @@ package struct SessionRecord: Sendable, Codable {
     /// For how much longer it is busy, and how much of its lease is left.
     package let busyForMs: Int?
     package let leaseMs: Int
-    package let jobs: [Job]
+    package internal(set) var jobs: [Job]
 }
 
 extension FleetStore {

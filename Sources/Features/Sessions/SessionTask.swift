@@ -5,6 +5,7 @@ import PullWorkersFeature
 package struct SessionTask: JobParameters, Equatable {
     package static let type: JobType = "session.task.v1"
     package static let schema = JSONSchema.object(members, required: ["title"], additional: false)
+        .showing("title", "lesson", "capabilities", "paths", "estimate_minutes")
     static let members: [String: JSONSchema] = [
         "title": .string(description: "one line that names the task", lengthMax: titleMax),
         "instructions": .string(description: "what the session should do"),

@@ -77,10 +77,10 @@ struct TaskStatus: StatusPart {
     private static func alarm(for asked: Question, among total: Int) -> Alarm {
         let start = "\(asked.session) asks about \(asked.job)"
         var alarm = Alarm(
-            .warning, "\(start): \(ViewerMask.text(asked.question))",
+            .warning, "\(start): \(asked.question)",
             command: "\(shell: "gaia session answer \(asked.number) TEXT")",
             link: Alarm.Link("Show the questions", "/questions"), fault: .sessionWaiting, place: "task \(asked.job)")
-        alarm.content = .init(types: [SessionTask.type.name], textWithout: start + ".")
+        alarm.content = .init(types: [SessionTask.type.name], textWithout: start + ".", isQuote: true)
         alarm.summary = .init(
             "\(Format.count(total)) questions wait for an answer", asked.job.description,
             command: "see gaia session questions")
@@ -89,7 +89,7 @@ struct TaskStatus: StatusPart {
         alarm.decisions = [
             Decision(
                 asked.job.description, link: link, facts: "asked by \(asked.session), \(asked.age) ago",
-                text: ViewerMask.text(asked.question),
+                text: asked.question,
                 of: SessionTask.type.name, since: nil, choices: [.init("Answer", "answer", number, input: .answer)])
         ]
         return alarm

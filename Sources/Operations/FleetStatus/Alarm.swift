@@ -50,8 +50,12 @@ package struct Alarm: Sendable, Equatable {
     package struct Content: Sendable, Equatable {
         let types: [String]
         let textWithout: String
+        /// Whether the alarm can quote a payload or a free text of a job, which viewers do not see.
+        let isQuote: Bool
 
-        package init(types: [String], textWithout: String) { (self.types, self.textWithout) = (types, textWithout) }
+        package init(types: [String], textWithout: String, isQuote: Bool = false) {
+            (self.types, self.textWithout, self.isQuote) = (types, textWithout, isQuote)
+        }
     }
 
     /// How alarms that say the same about different things become one, as in "Jobs of 2 types were discarded: a (7), b (1)."
@@ -84,8 +88,12 @@ package struct Alarm: Sendable, Equatable {
     package var remedy: String { Remedy(advice, command: command).description }
 
     /// The text for a reader from whom some types are hidden.
-    package func text(hiding isHidden: (String) -> Bool) -> String {
-        guard let content, content.types.contains(where: isHidden) else { return text }
+    package func text(hiding isHidden: (String) -> Bool, quotes hidesQuotes: (String) -> Bool = { _ in false })
+        -> String
+    {
+        guard let content, content.types.contains(where: { isHidden($0) || content.isQuote && hidesQuotes($0) }) else {
+            return text
+        }
         return content.textWithout
     }
 }

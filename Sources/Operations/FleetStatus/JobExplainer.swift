@@ -80,7 +80,7 @@ package struct JobExplainer: Sendable {
         }
         switch job.state {
         case .succeeded:
-            let lack = record.outputError.map { " Its output was not stored: \(shown($0))." } ?? ""
+            let lack = record.outputError.map { " Its output was not stored: \(quoted($0))." } ?? ""
             return ("succeeded", "It succeeded\(by(job)) in attempt \(job.attempt).\(lack)")
         case .discarded where job.attempt == 0 && errors(record).last?["code"]?.string == "expired":
             return ("discarded", "It expired before a worker started it.")
@@ -142,7 +142,10 @@ package struct JobExplainer: Sendable {
         }
     }
 
-    func shown(_ text: String) -> String { level.shown(text) ?? "(hidden)" }
+    func shown(_ name: String) -> String { level >= .masked ? name : ViewerMask.hidden }
+
+    /// The same for a free text, which viewers do not see.
+    func quoted(_ text: String) -> String { level.shown(text) ?? ViewerMask.hidden }
 
     private func by(_ job: JobDiagnostics) -> String { job.owner.map { " on \($0.name)" } ?? "" }
 
@@ -159,7 +162,7 @@ package struct JobExplainer: Sendable {
         if let request = job.cancelRequest {
             return (
                 "cancelling",
-                "It is running on \(owner.name) and was cancelled at \(request.at): \(shown(request.reason))."
+                "It is running on \(owner.name) and was cancelled at \(request.at): \(quoted(request.reason))."
             )
         }
         if !owner.isConnected {
@@ -370,7 +373,7 @@ package struct JobExplainer: Sendable {
             "claimed\(by(job))\(release(record.release))\(job.claimedAt == record.startedAt ? wait : "")",
             at: job.claimedAt)
         if let request = job.cancelRequest, !job.state.isFinal {
-            add("cancelled: \(shown(request.reason))", at: request.at)
+            add("cancelled: \(quoted(request.reason))", at: request.at)
         }
         add(job.state.rawValue, at: job.finishedAt)
         if job.finishedAt == nil, job.stepWait == nil { add("can run", at: job.notBefore) }

@@ -151,7 +151,7 @@ extension Rules {
                 .bad, "\(place): \(notice.text). They wait.",
                 "deploy workers that accept their payloads, or cancel these jobs", link: .workers)
             alarm.content = .init(
-                types: [subsystem], textWithout: "\(place): no worker can decode some jobs. They wait.")
+                types: [subsystem], textWithout: "\(place): no worker can decode some jobs. They wait.", isQuote: true)
             found.append(alarm)
         case .lockedJob, .refusedJob:
             let isLock = notice.kind == .lockedJob

@@ -24,6 +24,7 @@ struct SchemaComparison {
     ])
     private static let annotations: Set = [
         "$schema", "$id", "$comment", "title", "description", "default", "examples", "x-gaia-free-headers",
+        JSONSchema.visibleKeyword,
     ]
 
     /// - Parameter name: what the schemas describe. The text of each difference begins with it.

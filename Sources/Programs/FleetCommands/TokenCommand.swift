@@ -113,7 +113,8 @@ struct TokenCommand: AsyncParsableCommand {
             commandName: "remove", abstract: "Remove a token.",
             discussion:
                 "Its requests, sockets and sign-ins end within seconds. A new token with its name inherits nothing. "
-                + "If it owns other tokens or memories, the command lists them and removes nothing, unless you add --all.")
+                + "If it owns other tokens or memories, the command lists them and removes nothing, unless you add --all."
+        )
 
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The token's name.") var name: String

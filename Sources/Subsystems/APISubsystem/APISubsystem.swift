@@ -51,7 +51,7 @@ package struct APISubsystem: NoticeSource {
     }
 
     /// The job types of this subsystem.
-    package var definitions: [JobDefinition] { [request] }
+    package var definitions: [JobDefinition] { [request.showingAllButText] }
 
     /// The calls that have a slot, and those that wait for one.
     package var load: (active: Int, waiting: Int) { caller.gate.load }

@@ -52,7 +52,7 @@ package struct BrowserSubsystem: NoticeSource {
     }
 
     /// The job types of this subsystem.
-    package var definitions: [JobDefinition] { [visit, script] }
+    package var definitions: [JobDefinition] { [visit, script].map(\.showingAllButText) }
 
     /// The current browsers and tabs.
     package var status: BrowserPoolStatus { access?.pool.status ?? BrowserPoolStatus() }

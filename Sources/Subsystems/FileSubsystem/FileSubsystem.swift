@@ -46,7 +46,7 @@ package struct FileSubsystem: Subsystem {
             access.definition(ListParameters.self), access.definition(StatParameters.self),
             access.definition(HashParameters.self), access.definition(ParseJSONParameters.self),
             access.definition(ParseCSVParameters.self), access.definition(ParseXMLParameters.self),
-        ]
+        ].map(\.showingAllButText)
     }
 
     /// Finishes the running steps and stops the threads.

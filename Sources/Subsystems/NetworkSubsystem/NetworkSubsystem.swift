@@ -58,7 +58,7 @@ package struct NetworkSubsystem: Subsystem {
     }
 
     /// The job types of this subsystem.
-    package var definitions: [JobDefinition] { [resolve, download] }
+    package var definitions: [JobDefinition] { [resolve, download].map(\.showingAllButText) }
 
     /// Cancels the running downloads and closes the connections.
     package func close() async { await curl.close() }

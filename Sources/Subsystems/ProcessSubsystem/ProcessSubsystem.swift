@@ -109,7 +109,7 @@ package struct ProcessSubsystem: NoticeSource {
             definition("runs a program with limits; returns its output and exit status", isRepeatable: true),
             definition("runs a program that must not be run again after an interruption", isRepeatable: false)
                 .renamed(RunParameters.onceType),
-        ]
+        ].map(\.showingAllButText)
     }
 
     private func definition(_ summary: String, isRepeatable: Bool) -> JobDefinition {

@@ -88,9 +88,13 @@ extension PageBuilder {
         self["name"].isEmpty || name.lowercased().contains(self["name"].lowercased())
     }
 
-    /// Text that comes from a job, unless its type is hidden. The script does not convert the times in it.
+    /// A free text that comes from a job, if the caller can read its type. The script does not convert the times in it.
     package func content(_ text: String, of type: String, max: Int) -> HTML {
-        guard let text = access.shown(text, of: type) else { return .concealed }
-        return "<samp>\(text, max: max)</samp>"
+        access.hidesTexts(type) ? .concealed : viewable(text, of: type, max: max)
+    }
+
+    /// The same for what viewers see too, such as a subject or a masked payload.
+    package func viewable(_ text: String, of type: String, max: Int) -> HTML {
+        access.hides(type) ? .concealed : "<samp>\(text, max: max)</samp>"
     }
 }

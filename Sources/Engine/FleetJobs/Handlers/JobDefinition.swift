@@ -334,9 +334,9 @@ public struct JobDefinition: Sendable {
     /// The type of the jobs that the handler runs.
     public private(set) var type: JobType
     /// Describes the payload.
-    public let schema: JSONSchema
+    public internal(set) var schema: JSONSchema
     /// Describes the output.
-    public let outputSchema: JSONSchema
+    public internal(set) var outputSchema: JSONSchema
     /// When and how often failed attempts are retried.
     public let retry: RetryPolicy
     /// How long one attempt may take. Then its task is cancelled.

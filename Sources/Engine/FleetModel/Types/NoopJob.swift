@@ -9,7 +9,8 @@ package struct NoopParameters: JobParameters {
             "permit": .string(description: "a concurrency limit of the fleet; the job holds a permit while it sleeps"),
             "steps": .integer(description: "how many empty steps to record first", min: 0, max: StepLimit.steps),
             "lines": .integer(description: "how many lines to log first", min: 0, max: linesMax),
-        ], required: [], additional: true)
+        ], required: [], additional: true
+    ).showing("ms", "limit", "permit", "steps", "lines")
 
     package var note: String?
     /// How many milliseconds to sleep.

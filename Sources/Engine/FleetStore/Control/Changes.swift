@@ -131,7 +131,8 @@ extension FleetStore {
             let (text, isChange) = outcome(answer)
             try await pool.execute(
                 SQL.requestEnd(
-                    outcome: text, subject: change.subject, actionID: line, bindsOthers: isChange || request.isFromOperator,
+                    outcome: text, subject: change.subject, actionID: line,
+                    bindsOthers: isChange || request.isFromOperator,
                     answer: PayloadCoding.encode(answer), principal: principal, id: id))
             return answer
         }

@@ -136,7 +136,8 @@ extension FleetStore {
         var records: [JobRecord] = []
         for var record in try await pool.execute(SQL.jobShow(subsystem: subsystem, key: key)) {
             guard access.reaches(record.type, subject: record.subject) else { continue }
-            record = record.reduced(to: access.level(of: record.type, subject: record.subject))
+            let masks = try await masks(of: [record.type], for: access)[record.type] ?? TypeMasks()
+            record = record.reduced(to: access.level(of: record.type, subject: record.subject), masks)
             if record.hasStepsOrSignals {
                 record.summary = try await stepSummary(of: record, for: access)
             }

@@ -9,14 +9,12 @@ package struct JobAccess: Codable, Sendable, Equatable {
         case nothing
         /// Its key, type, state, times and error codes.
         case outline
-        /// Also its content, without what ``ViewerMask`` hides.
+        /// Also the names and shapes of its content, and the values that its type shows: see ``ViewerMask``.
         case masked
         case whole
 
-        /// A text that comes from a job, such as an error's message. Nil if the caller must not see it.
-        package func shown(_ text: String) -> String? {
-            self == .whole ? text : self == .masked ? ViewerMask.text(text) : nil
-        }
+        /// A free text that comes from a job, such as an error's message. Nil if the caller must not see it.
+        package func shown(_ text: String) -> String? { self == .whole ? text : nil }
     }
 
     /// For the fleet itself, and for commands with their own connection to the database.
@@ -52,6 +50,9 @@ package struct JobAccess: Codable, Sendable, Equatable {
     /// Whether the caller must not see the content of such jobs.
     package func hides(_ name: String) -> Bool { level(of: name) < .masked }
 
+    /// Whether the caller must not see the free texts of such jobs.
+    package func hidesTexts(_ name: String) -> Bool { level(of: name) < .whole }
+
     /// What the caller sees of a text that comes from such jobs.
     package func shown(_ text: String?, of name: String) -> String? { text.flatMap(level(of: name).shown) }
 
@@ -72,12 +73,13 @@ package struct JobAccess: Codable, Sendable, Equatable {
 
 extension JobRecord {
     /// The record without what the caller must not see. Store its payload only if its ``level`` is `whole`.
-    func reduced(to level: JobAccess.Level) -> JobRecord {
+    func reduced(to level: JobAccess.Level, _ masks: TypeMasks) -> JobRecord {
         var record = self
         record.level = level
         if level == .masked {
-            (record.payload, record.output) = (ViewerMask.json(payload), output.map(ViewerMask.json))
-            (record.progress, record.headers) = (progress.map(ViewerMask.json), headers.map(ViewerMask.json))
+            (record.payload, record.output) = (masks.payload.json(payload), output.map(masks.output.json))
+            record.progress = progress.map(ViewerMask(hiding: ["note"]).json)
+            record.headers = headers.map(ViewerMask.shapes.json)
         } else if level < .masked {
             (record.payload, record.output, record.progress, record.headers) = ("null", nil, nil, nil)
             (record.subject, record.groupName, record.producer, record.replyTo, record.correlationID) = (
@@ -88,8 +90,8 @@ extension JobRecord {
         // The kinds, codes and times of its errors stay. `try?`: an error that cannot be read is left out.
         let errors = RawJSON(unchecked: errors).elements?.compactMap { error -> String? in
             let texts = JSONWriter.object { json in
-                for name in ["message", "step", "traceback"] where error[name] != nil {
-                    json.member(named: name, error[name]?.string.flatMap(level.shown) ?? ViewerMask.hidden)
+                for name in ["message", "traceback"] + (level < .masked ? ["step"] : []) where error[name] != nil {
+                    json.member(named: name, ViewerMask.hidden)
                 }
             }
             return try? error.setting(RawJSON(unchecked: texts.text)).text

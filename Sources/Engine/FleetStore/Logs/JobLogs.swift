@@ -99,7 +99,7 @@ extension FleetStore {
             defer { previous = number }
             return StoredLogLine(
                 number: number, leftOut: number - previous - 1, token: row.token, attempt: row.attempt,
-                at: row.at.iso8601, level: row.level, text: record.level.shown(row.text) ?? "")
+                at: row.at.iso8601, level: row.level, text: record.level.shown(row.text) ?? ViewerMask.hidden)
         }
     }
 }

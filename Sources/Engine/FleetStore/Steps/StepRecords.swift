@@ -11,7 +11,7 @@ package struct StoredValue: Sendable {
     /// Nil if there is no value, or if the caller must not see it.
     fileprivate init?(_ text: String?, bytes: Int?, _ level: JobAccess.Level) {
         guard level >= .masked, let text, let bytes else { return nil }
-        self.text = level == .whole ? text : ViewerMask.json(text)
+        self.text = level == .whole ? text : ViewerMask.shapes.json(text)
         self.bytes = bytes
         isWhole = text.utf8.count == bytes
     }

@@ -85,7 +85,7 @@ extension DashboardPages {
             return [
                 "\(if: canSelect, checkbox(row.offset, of: job.identity))\(HTML.link(to: job.identity))<small>\(job.type, max: 120)</small>",
                 .state(job.state), "\(with: listing?.code, { "\($0, max: 60)" })\(message ?? "")",
-                "\(with: job.subject, { content($0, of: job.type, max: 80) })", "\(job.attempt)",
+                "\(with: job.subject, { viewable($0, of: job.type, max: 80) })", "\(job.attempt)",
                 "\(with: seconds, { "\(Format.time($0))" })", "\(with: listing?.dueAt, { HTML.time($0) })",
                 .time(job.createdAt),
                 "\(if: listing?.canRunNow == true, button("Run now", "run now", ["id": job.identity.description]))",

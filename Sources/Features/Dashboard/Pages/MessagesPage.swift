@@ -22,11 +22,13 @@ extension DashboardPages {
         ) { group in
             let first = group.members[0]
             let isHidden = access.level(of: first) < .masked
-            let body = ViewerMask.json(String(decoding: first.delivery.body.prefix(400), as: UTF8.self))
+            let start = String(decoding: first.delivery.body.prefix(400), as: UTF8.self)
+            let explanation = access.level(of: first).shown(first.explanation)
+            let body = explanation == nil ? ViewerMask.shapes.json(start) : start
             let values = ["messages": group.name, "count": String(group.members.count)]
             let canRetry = group.members.contains { $0.original != nil }
             return [
-                "\(first.reason, max: 100) <code>\(group.name)</code>\(if: !isHidden, "<small>\(ViewerMask.text(first.explanation), max: 400)</small>")",
+                "\(first.reason, max: 100) <code>\(group.name)</code>\(with: explanation, { "<small>\($0, max: 400)</small>" })",
                 "\(first.type, max: 120)",
                 isHidden ? .concealed : "\(first.key ?? "no key", max: 120)<small>\(body, max: 300)</small>",
                 "\(group.members.count)",

@@ -53,7 +53,7 @@ extension DashboardPages {
 
     private func sentence(_ alarm: Alarm) -> HTML {
         """
-        <b>\(alarm.text(hiding: access.hides), max: 1_000)</b> \(if: !alarm.advice.isEmpty, "<span>→ \(alarm.advice, max: 300)</span>")\
+        <b>\(alarm.text(hiding: access.hides, quotes: access.hidesTexts), max: 1_000)</b> \(if: !alarm.advice.isEmpty, "<span>→ \(alarm.advice, max: 300)</span>")\
         <a href='\(address(alarm.link.path, alarm.link.query))'>\(alarm.link.title)</a>
         """
     }

@@ -16,17 +16,18 @@ extension DashboardPages {
         let found = try await store.schedules(after: self["after"], atMost: Self.schedulesMax + 1)
         let shown = Array(found.prefix(Self.schedulesMax))
         let runs = try await store.latestRuns(ofSchedules: shown.map(\.name))
+        let masks = try await store.masks(of: shown.map(\.type), for: access)
         let table = HTML.table(
             ["Schedule", "Latest runs", "When", "Job", "#Last", "#Next", ""], shown, empty: "There are no schedules.",
             bytesMax: .max
         ) { schedule in
             let (name, latest) = (schedule.name, runs[ExactText(schedule.name)] ?? [])
-            let view = ScheduleView(schedule, runs: latest, in: operations)
+            let view = ScheduleView(schedule, runs: latest, masks: masks, in: operations)
             return [
                 "<a href='\(address("/schedules", ["name": name]))'><b>\(name, max: 200)</b></a>\(Self.failing(schedule))",
                 "\(Self.marks(latest))<small><a href='\(Self.runsAddress(name))'>\(view.tally ?? "Show runs")</a></small>",
                 "<code>\(schedule.expression, max: 100)</code><small>\(schedule.zone, max: 60)</small>",
-                "\(schedule.type, max: 120)<small>\(content(view.payload?.text ?? "", of: schedule.type, max: 120))</small>",
+                "\(schedule.type, max: 120)<small>\(viewable(view.payload?.text ?? "", of: schedule.type, max: 120))</small>",
                 .time(schedule.lastAt),
                 "\(Self.next(of: schedule))\(if: schedule.skipped > 0, "<small>\(schedule.skipped) skipped</small>")",
                 "\(runButton(schedule))\(pauseButton(schedule))\(removeButton(schedule))",
@@ -55,14 +56,15 @@ extension DashboardPages {
             ]
         }
         let latest = try await store.latestRuns(ofSchedules: [name])[ExactText(name)] ?? []
-        let view = ScheduleView(schedule, runs: latest, in: operations)
+        let masks = try await store.masks(of: [schedule.type], for: access)
+        let view = ScheduleView(schedule, runs: latest, masks: masks, in: operations)
         let runs: HTML = "<a class='button' href='\(Self.runsAddress(name))'>Show runs</a>"
         let edit: HTML = "<a class='button' href='\(address("/schedule-form", ["name": name]))'>Edit</a>"
         let personal = access.hides(schedule.type) ? ["subject", "correlation id", "reply to"] : []
         let shown = view.facts.filter { !personal.contains($0.0) }
         let facts: HTML = """
             <dl class='facts'>\(for: shown, { "<dt>\($0.0)</dt><dd>\($0.1, max: 300)</dd>" })\
-            <dt>payload</dt><dd>\(content(view.payload?.text ?? "", of: schedule.type, max: 2_000))</dd>\
+            <dt>payload</dt><dd>\(viewable(view.payload?.text ?? "", of: schedule.type, max: 2_000))</dd>\
             <dt>next</dt><dd>\(Self.next(of: schedule))</dd><dt>last</dt><dd>\(HTML.time(schedule.lastAt))</dd></dl>
             """
         return WebPage(

@@ -36,7 +36,7 @@ package struct ScheduleView: Codable, Sendable {
     /// Nil in lists.
     package fileprivate(set) var skippedTicks: [Tick]?
 
-    package init(_ record: CronRecord, runs: [ScheduledRun], in context: OperationContext) {
+    package init(_ record: CronRecord, runs: [ScheduledRun], masks: [String: TypeMasks], in context: OperationContext) {
         failures = record.failures
         self.runs = runs.map {
             Run(run: $0.run, at: $0.at, state: $0.state.rawValue, job: $0.job?.description, code: $0.code)
@@ -48,9 +48,11 @@ package struct ScheduleView: Codable, Sendable {
         (paused, skipped) = (record.paused, record.skipped)
         let level = context.access.level(of: record.type)
         let readable = level < .masked ? nil : record
-        func shown(_ json: String) -> RawJSON { RawJSON(unchecked: level == .whole ? json : ViewerMask.json(json)) }
-        payload = (readable?.payload).map(shown)
-        headers = JobHeaders.text(JobHeaders.stored(readable?.headers)).map(shown)
+        func shown(_ json: String, _ mask: ViewerMask?) -> RawJSON {
+            RawJSON(unchecked: level == .whole ? json : (mask ?? .shapes).json(json))
+        }
+        payload = (readable?.payload).map { shown($0, masks[record.type]?.payload) }
+        headers = JobHeaders.text(JobHeaders.stored(readable?.headers)).map { shown($0, nil) }
         (replyTo, correlationId, subject) = (readable?.replyTo, readable?.correlationID, readable?.subject)
         (priority, group, groupFailure) = (record.priority, readable?.group?.name, record.group?.onFailure.rawValue)
         expiresInMs = record.expiresIn?.milliseconds
@@ -110,7 +112,10 @@ package struct ListSchedules: FleetOperation {
         }
         let records = try await context.store.schedules(after: after, atMost: limit)
         let runs = try await context.store.latestRuns(ofSchedules: records.map(\.name))
-        return Answer(schedules: records.map { ScheduleView($0, runs: runs[ExactText($0.name)] ?? [], in: context) })
+        let masks = try await context.store.masks(of: records.map(\.type), for: context.access)
+        return Answer(
+            schedules: records.map { ScheduleView($0, runs: runs[ExactText($0.name)] ?? [], masks: masks, in: context) }
+        )
     }
 }
 
@@ -146,7 +151,8 @@ package struct ShowSchedule: FleetOperation, NamesSchedule {
     package func run(in context: OperationContext) async throws -> ScheduleView {
         let record = try await record(in: context)
         let runs = try await context.store.latestRuns(ofSchedules: [name])[ExactText(name)] ?? []
-        var view = ScheduleView(record, runs: runs, in: context)
+        let masks = try await context.store.masks(of: [record.type], for: context.access)
+        var view = ScheduleView(record, runs: runs, masks: masks, in: context)
         view.skippedTicks = try await context.store.skippedTicks(of: name).map {
             ScheduleView.Tick(tick: $0.tick, reason: $0.reason.rawValue, job: $0.job?.description)
         }

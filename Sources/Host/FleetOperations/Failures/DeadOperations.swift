@@ -100,7 +100,7 @@ extension DeadItem {
     }
 
     private static func shown(_ payload: String, _ level: JobAccess.Level) -> String {
-        level == .whole ? payload : level == .masked ? ViewerMask.json(payload) : "(hidden)"
+        level == .whole ? payload : level == .masked ? ViewerMask.shapes.json(payload) : "(hidden)"
     }
 }
 

@@ -155,7 +155,9 @@ package struct StatusView: Codable, Sendable {
         (scheduled, overdue) = (state.scheduledJobs, state.overdue)
         (waiting, blocked) = (state.waitingJobs, state.blockedJobs)
         alarms = FleetFrame(snapshot, History(), now: 0, interval: 1).alarms.map {
-            Warning(level: $0.level.rawValue, text: $0.text(hiding: context.access.hides), remedy: $0.remedy)
+            Warning(
+                level: $0.level.rawValue,
+                text: $0.text(hiding: context.access.hides, quotes: context.access.hidesTexts), remedy: $0.remedy)
         }
     }
 

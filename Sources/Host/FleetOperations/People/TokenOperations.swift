@@ -365,7 +365,8 @@ extension OperationContext {
 
 private func listed(_ tokens: [StoredToken]) -> String {
     let names = tokens.prefix(50).map(\.name).joined(separator: ", ")
-    return "the token\(tokens.count == 1 ? "" : "s") \(names)\(tokens.count > 50 ? " and \(tokens.count - 50) more" : "")"
+    return
+        "the token\(tokens.count == 1 ? "" : "s") \(names)\(tokens.count > 50 ? " and \(tokens.count - 50) more" : "")"
 }
 
 extension StoredToken {

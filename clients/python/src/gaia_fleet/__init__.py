@@ -78,7 +78,7 @@ from .handles import Handle, Run
 from .hooks import Hooks
 from .job import Job, PlainJob, Upstream
 from .job_types import JobFunction, JobType
-from .marks import CommandName, CredentialName, ReadPath, WritePath
+from .marks import CommandName, CredentialName, ReadPath, Visible, WritePath
 from .options import NewJob, Options, Schedule, always, on_failure
 
 __version__ = "0.2.0"
@@ -86,5 +86,5 @@ __all__ = [
     "Busy", "CallFailed", "Cancelled", "CommandName", "CredentialName", "Failure", "Fleet", "FleetError", "Handle", "Hooks",
     "Job", "JobError", "JobFacts", "JobFunction", "JobType", "NewJob", "Options", "PlainJob", "ReadPath", "Rules", "Run",
     "Schedule", "SignalTimedOut", "Snooze", "StepError", "StepFailed", "StepOptions", "Stopped", "Suspended", "Undo", "Upstream",
-    "WritePath", "always", "on_failure",
+    "Visible", "WritePath", "always", "on_failure",
 ]  # fmt: skip

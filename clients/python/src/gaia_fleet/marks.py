@@ -4,13 +4,14 @@
     def export(source: ReadPath) -> None:
         ...  # "data:orders/may.csv" needs the grant read-file:data:orders/may.csv, or a wider one.
 
-The fleet finds them by the `format` in the type's JSON Schema.
+The fleet finds them by the `format` in the type's JSON Schema. `Visible` marks a value that viewers can see.
 """
 
 from collections.abc import Iterator
-from typing import Annotated, Any
+from dataclasses import dataclass
+from typing import Annotated, Any, TypeVar
 
-from pydantic import Field
+from pydantic import Field, GetJsonSchemaHandler
 
 ReadPath = Annotated[str, Field(json_schema_extra={"format": "gaia-read-path"})]
 """`ROOT:PATH` of a file or directory that the job only reads."""
@@ -18,6 +19,18 @@ WritePath = Annotated[str, Field(json_schema_extra={"format": "gaia-write-path"}
 """`ROOT:PATH` of a file or directory that the job creates, changes or deletes."""
 CredentialName = Annotated[str, Field(json_schema_extra={"format": "gaia-credential"})]
 CommandName = Annotated[str, Field(json_schema_extra={"format": "gaia-command"})]
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class _Visible:
+    def __get_pydantic_json_schema__(self, core_schema: Any, handler: GetJsonSchemaHandler) -> dict[str, Any]:
+        return handler(core_schema) | {"x-gaia-visible": True}
+
+
+Visible = Annotated[T, _Visible()]
+"""Viewers see this parameter or result, as in `Visible[int]`. Of all others, they see only names and shapes."""
 
 
 def check(schema: dict[str, Any], core_schema: Any) -> None:
