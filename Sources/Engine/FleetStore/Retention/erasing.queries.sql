@@ -48,7 +48,7 @@ with screened as materialized (
 select count(*) from screened where rest is distinct from payload;
 
 -- name: eraseFilters :count
--- Clears each bulk action's filter that names a person, as a subject, in a run's name or in a text to search for. An action that has
+-- Clears each bulk action's filter that names a person, as a subject, by their run or in a text to search for. An action that has
 -- counted its jobs can go on without a filter. An action's patch can name the person too. Then we clear it and end the action, so the id
 -- gets into no more payloads.
 update gaia.bulk_action
@@ -59,7 +59,10 @@ set filter = null, search_cursor = '', (state, patch) = (
             else state end,
         case when not is_named then patch end
     from gaia.patch_names(patch, @person) is_named)
-where strpos(filter ->> 'subject', @person) > 0 or strpos(filter ->> 'run', @person) > 0 or gaia.patch_names(patch, @person)
+where rtrim(filter ->> 'subject', '*') in (@person, 'user:' || @person) or gaia.patch_names(patch, @person)
+   or strpos(filter ->> 'run', @person) > 0 and coalesce(
+        gaia.people_of_target('', filter ->> 'run', 'run') && array[hashtextextended(@person, 0), hashtextextended('user:' || @person, 0)],
+        false)
    or strpos(lower(concat(filter ->> 'error', ' ', filter ->> 'payload')), lower(@person)) > 0;
 
 -- name: eraseScreen :many
@@ -80,7 +83,8 @@ with person as (
 ), lines as materialized (
     select id, at, target
     from gaia.operator_action, person, lateral (
-        select case when strpos(target, @person) > 0 then gaia.people_of_target(verb, target, target_kind) else '{}' end) known (derived)
+        select case when strpos(target, @person) > 0 then gaia.people_of_target(verb, target, target_kind) else '{}' end
+    ) known (derived)
     where (people || derived) && hashes
         -- Release 0.1.0 has not stored whom a line is about. If its job, run or schedule is gone too, only the name can tell.
         or people is null and derived is null and target <> gaia.without_id(target, @person)

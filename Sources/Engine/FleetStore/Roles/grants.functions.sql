@@ -327,7 +327,8 @@ begin
             using errcode = 'invalid_parameter_value', hint = 'give the application a role of its own (docs/how-to/database.md)';
     else
         insert into gaia.role_grant
-        values (role, array(select distinct given from unnest(grants) given order by given), to_regrole(quote_ident(role)), gaia.server_id())
+        values (
+            role, array(select distinct given from unnest(grants) given order by given), to_regrole(quote_ident(role)), gaia.server_id())
         on conflict on constraint role_grant_pkey
         do update set grants = excluded.grants, role_id = excluded.role_id, server_id = excluded.server_id;
     end if;

@@ -114,7 +114,8 @@ begin
         refusal := 'cannot check the grants for the names in this payload, because PostgreSQL cannot read it as jsonb';
     end;
     if refusal is not null then
-        perform gaia.end_job(job.subsystem, job.key, 'discarded', gaia.new_error('permanent', 'grant.missing', refusal), publishes => false);
+        perform gaia.end_job(
+            job.subsystem, job.key, 'discarded', gaia.new_error('permanent', 'grant.missing', refusal), publishes => false);
     end if;
     return refusal is not null;
 end $$;
