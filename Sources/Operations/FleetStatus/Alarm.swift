@@ -131,7 +131,9 @@ extension [Alarm] {
         var alarm = self[0]
         if count == 1 { return alarm }
         alarm.text = sentences(withDetails: true)
-        alarm.content = .init(types: flatMap { $0.content?.types ?? [] }, textWithout: sentences(withDetails: false))
+        alarm.content = .init(
+            types: flatMap { $0.content?.types ?? [] }, textWithout: sentences(withDetails: false),
+            isQuote: contains { $0.content?.isQuote == true })
         alarm.size = map(\.size).max() ?? 0
         if alarm.decisions != nil { alarm.decisions = flatMap { $0.decisions ?? [] } }
         alarm.command = alarm.summary?.command ?? alarm.command

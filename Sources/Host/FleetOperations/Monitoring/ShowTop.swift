@@ -34,7 +34,8 @@ package struct ShowTop: FleetOperation {
     package static func screen(of watch: StatusWatch, for access: JobAccess) -> Answer {
         let (frame, isSettled) = watch.frame(hiding: access.hides)
         let alarms: [PrintableText] = frame.alarms.map { alarm in
-            StatusView.Warning(level: alarm.level.rawValue, text: alarm.text, remedy: alarm.remedy).line
+            let text = alarm.text(hiding: access.hides, quotes: access.hidesTexts)
+            return StatusView.Warning(level: alarm.level.rawValue, text: text, remedy: alarm.remedy).line
         }
         let health: PrintableText = frame.isComplete ? "✓ no problems" : "connecting …"
         let workers = frame.workers.filter { !$0.record.isRelay }.map { WorkerView($0, access) }
