@@ -203,3 +203,9 @@ def test_a_token_for_one_type_cannot_take_the_key_of_another(rig: Rig, admin: Cl
     assert post(admin, job(pay, "order-7")) == 202
     assert [post(mailer, job(mail, key)) for key in (f"{mail}/order-7", f"{mail}/order-7", uuid.uuid4().hex)] == [202, 200, 202]
     assert post(admin.having(rig, f"enqueue:{mail}", f"enqueue:{pay}"), job(mail, "order-8")) == 202
+
+    rig.gaia("subsystem", "add", own := f"{rig.subsystem}-own", "--pull")
+    worker = Worker(admin.having(rig, f"work:{own}", f"enqueue:{mail}"), f"{own}.parent.v1")
+    assert post(admin, job(f"{own}.parent.v1", "order-9")) == 202
+    parent, keys = worker.claim(), ("order-9", "order-9/0", f"{own}/order-9/0")
+    assert [worker.ask("enqueue", parent, jobs=[job(mail, key)]).status for key in keys] == [403, 403, 200]

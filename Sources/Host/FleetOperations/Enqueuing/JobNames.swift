@@ -50,10 +50,16 @@ extension Caller {
 
     /// Whether a key needs no grant, although it is none of the caller's own names.
     private func isFree(keyOf job: Job, parent: Job?, _ known: KnownTypes) -> Bool {
-        if job.key.firstPart != nil { return parent?.canGiveKey(to: job, known.subsystems) == true }
-        // The types of a subsystem share the keys without a slash. So such a key could block a job that the caller cannot send.
+        var stem = job.key
+        if job.key.firstPart != nil {
+            guard let parent, parent.canGiveKey(to: job, known.subsystems) else { return false }
+            if parent.key.firstPart != nil { return true }
+            stem = parent.key
+        }
+        // The types of a subsystem share the keys without a slash, and those that continue them. So such a key could block a job that
+        // the caller cannot send.
         let subsystem = job.type.subsystem
-        return job.key.isRandom || parent?.type.subsystem == subsystem || has(Grant("enqueue", subsystem))
+        return stem.isRandom || parent?.type.subsystem == subsystem || has(Grant("enqueue", subsystem))
             || known.types.allSatisfy { !$0.hasPrefix("\(subsystem).") || has(Grant("enqueue", $0)) }
     }
 
