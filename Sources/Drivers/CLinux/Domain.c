@@ -84,6 +84,8 @@ static uint64_t known_rights(void) {
     return highest * 2 - 1;
 }
 
+bool rules_cover_sockets(void) { return (known_rights() & connect_socket) != 0; }
+
 int gaia_rules_create(void) {
     const bool has_scopes = gaia_domain_strength() == GAIA_DOMAIN_SIGNALS;
     const struct ruleset rules = {.files = known_rights(), .scoped = scope_abstract_sockets | scope_signals};

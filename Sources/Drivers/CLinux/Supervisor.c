@@ -20,8 +20,10 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "Domain.h"
 #include "ProcessTree.h"
 #include "RunDirectories.h"
+#include "SocketFilter.h"
 
 static const struct excluded_children exclude_none = {0};
 
@@ -119,6 +121,13 @@ static pid_t start(
     int directory = descriptors[GAIA_JOB_FD_DIRECTORY];
     if (users[0][0] != '\0' && (directory = mount_users(users[0], directory)) < 0) {
         *failure = (struct gaia_spawn_failure){.step = GAIA_SPAWN_STEP_USER_NAME, .error = errno};
+        return -1;
+    }
+    // The program inherits the filter, and a supervisor needs no new socket. An emulator can lack seccomp. That stops only a program
+    // with rules, because any other can read the worker's passwords anyway.
+    const bool needs_filter = request->guards_sockets && !(request->has_file_rules && rules_cover_sockets());
+    if (needs_filter && refuse_unix_sockets() != 0 && request->has_file_rules) {
+        *failure = (struct gaia_spawn_failure){.step = GAIA_SPAWN_STEP_CONFINE, .error = errno};
         return -1;
     }
     const struct gaia_spawn_request spawn = {

@@ -9,6 +9,8 @@ package struct ProcessCommand: Sendable {
     package var directory: OpenPath?
     /// The only files that it can use; nil for all that its user can.
     package var files: FileRules?
+    /// Whether it must not connect to a Unix socket outside ``files``. If Landlock cannot ensure that, it gets no such socket at all.
+    package var guardsSockets = false
     /// Standard input; empty if nil.
     package var input: [UInt8]?
     package var output: OutputPlan

@@ -64,7 +64,7 @@ final class Run {
             case GAIA_SPAWN_STEP_DIRECTORY: "enter its directory"
             case GAIA_SPAWN_STEP_DESCRIPTORS: "set up its descriptors"
             case GAIA_SPAWN_STEP_LIMITS: "set its limits"
-            case GAIA_SPAWN_STEP_CONFINE: "confine it with Landlock"
+            case GAIA_SPAWN_STEP_CONFINE: "confine it with Landlock or seccomp"
             case GAIA_SPAWN_STEP_USER_NAME: "mount its /etc/passwd"
             case GAIA_SPAWN_STEP_EXEC: "execute it"
             default: "prepare it"

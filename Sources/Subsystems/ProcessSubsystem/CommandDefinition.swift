@@ -39,6 +39,8 @@ package struct CommandDefinition: Sendable {
     let takesDirectory: Bool
     /// A job that can run code can print its credentials in any encoding. So the operator must choose that too.
     let takesCredentials: Bool
+    /// Whether it gets Unix sockets even if the kernel cannot keep it from local servers.
+    let needsUnixSockets: Bool
 
     private static let simplePlaceholders: [String: Placeholder] = [
         "text": .text, "integer": .integer, "number": .number, "input": .input, "output": .output,
@@ -50,7 +52,7 @@ package struct CommandDefinition: Sendable {
     package init(_ entry: SettingEntry) throws(InvalidSetting) {
         try entry.allow([
             "run", "values", "read", "write", "paths", "environment", "variables", "free_arguments", "free_directory",
-            "reveals_credentials",
+            "reveals_credentials", "unix_sockets",
         ])
         let run = try entry.list("run")
         guard let executable = run.first, executable.hasPrefix("/") else {
@@ -67,6 +69,7 @@ package struct CommandDefinition: Sendable {
         let runsAnyCode = hasFreeArguments || takesDirectory
         let revealsCredentials = try entry.flag("reveals_credentials") ?? false
         takesCredentials = !runsAnyCode || revealsCredentials
+        needsUnixSockets = try entry.flag("unix_sockets") ?? false
 
         if revealsCredentials, !runsAnyCode {
             throw entry.invalid(

@@ -158,6 +158,8 @@ package struct ProcessSubsystem: NoticeSource {
             try await withRunFiles(job, command, context) { run in
                 var process = process(command.executable, try arguments.arguments(with: run.paths), job, run, context)
                 process.environment.merge(variables) { $1 }
+                // A local server would take a program with the worker's user for the worker.
+                process.guardsSockets = run.account == nil && !command.definition.needsUnixSockets
                 return try await ProgramRun(
                     job: job, run: run, files: files, settings: settings, exitPolicy: exitPolicy,
                     secrets: credentials.used,

@@ -63,6 +63,7 @@ struct gaia_job_request {
     uint32_t watch_milliseconds;      // longest interval between checks of memory and processes
     uint32_t is_script;
     uint32_t has_file_rules;
+    uint32_t guards_sockets;          // the program can connect to no Unix socket outside its rules for files
     uint32_t niceness;
     uint32_t oom_score_adjustment;
     uint32_t switch_user;
