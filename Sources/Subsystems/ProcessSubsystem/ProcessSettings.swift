@@ -23,7 +23,7 @@ package struct ProcessSettings: SettingGroup {
     /// The longest grace period of a job that is cancelled. Its program must end before another worker can start the job,
     /// so use at most a tenth of the worker's lease. `gaia worker` does that.
     package var cancellationGrace: Duration = .seconds(3)
-    /// How many bytes of stdout, and of stderr, to keep.
+    /// How many bytes of stdout, and of stderr, a result can have.
     package let outputBytesMax = 64 << 10
     package var memoryBytesMax = 1 << 30
     package var processesMax = 64

@@ -21,6 +21,8 @@ struct ProgramRun: Sendable {
     private struct Sinks {
         var stdout, stderr: FileSink?
         var outputs: [String: FileSink] = [:]
+        /// For a stream without a file of the job's choice. Nil if the job wants only its beginning.
+        var wholeStdout, wholeStderr: WholeOutput?
     }
 
     func perform(_ process: ProcessCommand, on runner: ProcessRunner, _ metrics: ProcessMetrics) async throws
@@ -43,6 +45,7 @@ struct ProgramRun: Sendable {
             for sink in [sinks.stdout, sinks.stderr].compactMap(\.self) + Array(sinks.outputs.values) {
                 await sink.abandon()
             }
+            for whole in [sinks.wholeStdout, sinks.wholeStderr] { await whole?.abandon() }
             throw error
         }
     }
@@ -56,11 +59,23 @@ struct ProgramRun: Sendable {
         }
         if let path = job.stdoutFile { sinks.stdout = try await sink(try RootedPath(path)) }
         if let path = job.stderrFile { sinks.stderr = try await sink(try RootedPath(path)) }
+        if job.outputBytes ?? .max > settings.outputBytesMax {
+            if sinks.stdout == nil { sinks.wholeStdout = whole("stdout", bytesMax: bytesMax) }
+            if sinks.stderr == nil { sinks.wholeStderr = whole("stderr", bytesMax: bytesMax) }
+        }
         for (name, copy) in run.outputFiles { sinks.outputs[name] = try await sink(copy.original) }
         for copy in run.outputDirectories.values {
             guard let status = try await files.status(copy.original, followingLast: true), status.kind != .directory
             else { continue }
             throw FileError(.notDirectory, "\(copy.original)", "is not a directory, which '\(copy.member)' needs")
+        }
+    }
+
+    private func whole(_ name: String, bytesMax: Int?) -> WholeOutput {
+        WholeOutput(name, inlineBytesMax: outputBytes, without: secrets) {
+            guard files.roots.defaultRoot != nil else { return nil }
+            return try await ResultFiles(roots: files.roots, bytesMax: Int64(bytesMax ?? .max))
+                .sink(for: context, suffix: ".\(name)", at: nil)
         }
     }
 
@@ -83,8 +98,18 @@ struct ProgramRun: Sendable {
         )
         if case .capture(1...) = process.output { process.onOutput = { lines.output.take($0) } }
         if case .capture(1...) = process.error { process.onError = { lines.error.take($0) } }
+        func plan(_ whole: WholeOutput, _ lines: OutputLines) -> OutputPlan {
+            .stream { piece in
+                piece.withUnsafeBytes(lines.take)
+                try await whole.take(piece)
+            }
+        }
+        if let whole = sinks.wholeStdout { process.output = plan(whole, lines.output) }
+        if let whole = sinks.wholeStderr { process.error = plan(whole, lines.error) }
         defer { for output in [lines.output, lines.error] { output.finish() } }
-        let end = try await start(process)
+        var end = try await start(process)
+        if let whole = sinks.wholeStdout { end.output.bytes = await whole.head }
+        if let whole = sinks.wholeStderr { end.error.bytes = await whole.head }
         if end.cause == .cancelled { throw CancellationError() }
         var quoted = end
         quoted.output.bytes = secrets.redacting(end.output.bytes, keeping: outputBytes)
@@ -103,6 +128,7 @@ struct ProgramRun: Sendable {
     private func saveFiles(_ end: ProcessEnd, _ sinks: inout Sinks, _ snapshot: Staging.Snapshot?) async throws
         -> RunOutput
     {
+        for whole in [sinks.wholeStdout, sinks.wholeStderr] { try await whole?.check() }
         var (saved, directory) = ([String: SavedOutput](), SavedOutput?.none)
         if snapshot != nil || job.outputs?.isEmpty == false {
             let left = try await files.roots.threads.run { try LeftFiles(run, job, snapshot, settings) }
@@ -139,8 +165,12 @@ struct ProgramRun: Sendable {
             let file = try await sink.finish()
             saved[name] = SavedOutput(path: file.path, bytes: file.bytes, sha256: file.sha256)
         }
+        func place(_ sink: FileSink?, _ whole: WholeOutput?) async throws -> WholeOutput.Place {
+            if let sink { return .file(try await sink.finish()) }
+            return try await whole?.finish() ?? .result
+        }
         return RunOutput(
-            end, keeping: outputBytes, without: secrets, stdoutFile: try await sinks.stdout?.finish(),
-            stderrFile: try await sinks.stderr?.finish(), outputs: saved, directory: directory)
+            end, keeping: outputBytes, without: secrets, stdout: try await place(sinks.stdout, sinks.wholeStdout),
+            stderr: try await place(sinks.stderr, sinks.wholeStderr), outputs: saved, directory: directory)
     }
 }

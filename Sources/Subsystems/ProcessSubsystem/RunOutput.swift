@@ -17,16 +17,16 @@ package struct RunOutput: Codable, Sendable {
         package let truncated: Bool
         package let file: FileReference?
 
-        fileprivate init(_ captured: CapturedOutput, keeping count: Int, _ file: FileReference?) {
+        fileprivate init(_ captured: CapturedOutput, keeping count: Int, _ place: WholeOutput.Place) {
             var output = captured
             output.bytes = Array(output.bytes.prefix(count))
-            self.file = file
+            file = if case .file(let file) = place { file } else { nil }
             bytes = output.byteCount
-            truncated = file == nil && output.isTruncated
-            guard file == nil else {
-                (text, base64) = (nil, nil)
+            guard case .result = place else {
+                (text, base64, truncated) = (nil, nil, false)
                 return
             }
+            truncated = output.isTruncated
             // Without an incomplete character at its end, truncated text is still valid text.
             let kept = output.bytes.dropLast(output.isTruncated ? output.bytes.cutCharacterBytes : 0)
             let text = String(validating: kept, as: UTF8.self)
@@ -63,13 +63,13 @@ package struct RunOutput: Codable, Sendable {
 
     /// - Parameter count: how many bytes of each stream to keep. `end` has more, so that a secret at the cut is found.
     init(
-        _ end: ProcessEnd, keeping count: Int, without secrets: UsedSecrets, stdoutFile: FileReference?,
-        stderrFile: FileReference?, outputs: [String: SavedOutput], directory: SavedOutput?
+        _ end: ProcessEnd, keeping count: Int, without secrets: UsedSecrets, stdout: WholeOutput.Place,
+        stderr: WholeOutput.Place, outputs: [String: SavedOutput], directory: SavedOutput?
     ) {
         // If a signal terminates the program, the job fails and has no output. So this is never -1 in a result.
         exit = if case .exited(let status) = end.status { status } else { -1 }
-        stdout = Written(end.output, keeping: count, stdoutFile)
-        stderr = Written(end.error, keeping: count, stderrFile)
+        self.stdout = Written(end.output, keeping: count, stdout)
+        self.stderr = Written(end.error, keeping: count, stderr)
         self.outputs = outputs.isEmpty ? nil : outputs
         self.directory = directory
         durationMilliseconds = end.duration.milliseconds
@@ -77,10 +77,12 @@ package struct RunOutput: Codable, Sendable {
         systemMilliseconds = end.systemTime.milliseconds
         residentBytesMax = end.residentBytesMax
         strays = end.strayCount
-        let streams: [(String, CapturedOutput, WritableKeyPath<RunOutput, Written>)] = [
-            ("stdout", end.output, \.stdout), ("stderr", end.error, \.stderr),
+        let streams: [(String, CapturedOutput, WholeOutput.Place, WritableKeyPath<RunOutput, Written>)] = [
+            ("stdout", end.output, stdout, \.stdout), ("stderr", end.error, stderr, \.stderr),
         ]
-        for (name, captured, member) in streams where secrets.occur(in: captured.bytes, before: count) {
+        for (name, captured, place, member) in streams {
+            if case .withheld = place { withheld = (withheld ?? []) + ["\(name).file"] }
+            guard case .result = place, secrets.occur(in: captured.bytes, before: count) else { continue }
             withheld = (withheld ?? []) + ["\(name).\(self[keyPath: member].text == nil ? "base64" : "text")"]
             self[keyPath: member].text = nil
             self[keyPath: member].base64 = nil

@@ -78,7 +78,7 @@ package struct RunParameters: JobParameters {
     package var timeoutMilliseconds: Int?
     /// The time from SIGTERM to SIGKILL; 5,000 when absent.
     package var graceMilliseconds: Int?
-    /// How many bytes of stdout and of stderr to keep; when absent, the worker's limit.
+    /// Keeps only this many bytes of stdout and of stderr. When absent or above 64 KiB, a longer stream goes into a file.
     package var outputBytes: Int?
     /// Files under a root, such as `data:report.csv`, for the whole output. They only appear if the program ends as expected.
     package var stdoutFile: String?
@@ -137,7 +137,10 @@ package struct RunParameters: JobParameters {
                 description: "time from SIGTERM to SIGKILL; \(graceMillisecondsDefault) when absent", min: 0,
                 max: millisecondsMax),
             "output_bytes": .integer(
-                description: "how many bytes of stdout and of stderr to keep; with 0, the log has none either", min: 0),
+                description:
+                    "keep only this many bytes of stdout and of stderr; with 0, the log has none either. When absent or above 64 KiB, "
+                    + "a longer stream goes into a file",
+                min: 0),
             "stdout_file": .string(
                 description: "a file under a root for the whole standard output, such as data:report.csv",
                 format: "gaia-write-path"),
