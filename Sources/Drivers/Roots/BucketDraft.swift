@@ -177,6 +177,7 @@ actor BucketDraft: Draft {
     func commit(_ placement: AtomicFile.Placement) async throws {
         var metadata = [BucketFile.writeName: content.attempt, BucketFile.timeName: "\(nanosecondsNow())"]
         metadata[BucketFile.markName] = options.mark?.text
+        if let time = options.modifiedNanoseconds { metadata[BucketFile.timeName] = "\(time)" }
         switch options.access {
         case .within(let mode) where mode & 0o100 != 0: metadata[BucketFile.executableName] = "true"
         case .moved(let source), .copy(let source):

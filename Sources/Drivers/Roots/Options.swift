@@ -79,6 +79,8 @@ package struct WriteOptions: Sendable {
     /// If set, a later attempt can resume the write, and gets this text back. Say in it what the bytes are, such as their URL and
     /// version. It is stored in the root, so it must contain no secret.
     package var resumable: String?
+    /// Only for a bucket, where it cannot be set later: the time that the file gets, since 1970. Nil for that of the write.
+    package var modifiedNanoseconds: Int64?
 
     package init(
         placement: AtomicFile.Placement = .any, parents: Bool = true, access: Access = .usual, mark: FileMark? = nil,

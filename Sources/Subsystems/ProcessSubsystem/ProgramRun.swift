@@ -25,9 +25,17 @@ struct ProgramRun: Sendable {
         var wholeStdout, wholeStderr: WholeOutput?
     }
 
+    /// The journals of the directories that the job saves.
+    private struct Places {
+        var directory: SaveJournal.Place?
+        var outputs: [String: SaveJournal.Place] = [:]
+    }
+
     func perform(_ process: ProcessCommand, on runner: ProcessRunner, _ metrics: ProcessMetrics) async throws
         -> RunOutput
     {
+        let places = try await journalPlaces()
+        try await takeBack(places)
         let snapshot = try await Staging(run: run, files: files, settings: settings).copyIn(
             createsDirectory: savesDirectory)
         var sinks = Sinks()
@@ -36,7 +44,7 @@ struct ProgramRun: Sendable {
             return try await metrics.measuring {
                 do {
                     let end = try await execute(process, sinks) { try await metrics.run($0, on: runner) }
-                    return try await save(end, &sinks, savesDirectory ? snapshot : nil)
+                    return try await save(end, &sinks, savesDirectory ? snapshot : nil, places)
                 } catch let error as FileError {
                     throw exitPolicy.failure(afterRun: JobFailure(error))
                 }
@@ -48,6 +56,23 @@ struct ProgramRun: Sendable {
             for whole in [sinks.wholeStdout, sinks.wholeStderr] { await whole?.abandon() }
             throw error
         }
+    }
+
+    private func journalPlaces() async throws -> Places {
+        var places = Places()
+        if savesDirectory, let copy = run.directory {
+            places.directory = try await SaveJournal.Place(of: copy.original, output: nil, files, context)
+        }
+        for (name, copy) in run.outputDirectories {
+            places.outputs[name] = try await SaveJournal.Place(of: copy.original, output: name, files, context)
+        }
+        return places
+    }
+
+    /// In the reverse order of the saves, because one directory can be in another.
+    private func takeBack(_ places: Places) async throws {
+        for (_, place) in places.outputs.sorted(by: { $0.key > $1.key }) { try await SaveJournal.takeBack(at: place) }
+        if let place = places.directory { try await SaveJournal.takeBack(at: place) }
     }
 
     /// So a full disk, a missing permission or a wrong path is found before the program runs.
@@ -118,16 +143,36 @@ struct ProgramRun: Sendable {
         return end
     }
 
-    private func save(_ end: ProcessEnd, _ sinks: inout Sinks, _ snapshot: Staging.Snapshot?) async throws -> RunOutput
+    private func save(_ end: ProcessEnd, _ sinks: inout Sinks, _ snapshot: Staging.Snapshot?, _ places: Places)
+        async throws -> RunOutput
     {
-        do { return try await saveFiles(end, &sinks, snapshot) } catch let failure as JobFailure {
-            throw exitPolicy.failure(afterRun: failure)
+        var journals: [SaveJournal] = []
+        let output: RunOutput
+        do {
+            output = try await saveFiles(end, &sinks, snapshot, places, &journals)
+            for journal in journals { try await journal.commit() }
+        } catch {
+            // In a task of its own, because a cancelled one cannot queue work.
+            if case .failure(let other) = await Task(operation: { try await takeBack(places) }).result {
+                warn("the files that were saved will be taken back by the next attempt: \(other)")
+            }
+            throw (error as? JobFailure).map(exitPolicy.failure(afterRun:)) ?? error
         }
+        for place in journals.map(\.place) {
+            // The save is complete, so an error must not make the program run again.
+            if case .failure(let error) = await Task(operation: { try await place.clear() }).result {
+                warn("the copies of replaced files could not be removed: \(error)")
+            }
+        }
+        return output
     }
 
-    private func saveFiles(_ end: ProcessEnd, _ sinks: inout Sinks, _ snapshot: Staging.Snapshot?) async throws
-        -> RunOutput
-    {
+    private func warn(_ text: String) { context.withLog { $0.append(secrets.redacting(text), level: .warning) } }
+
+    private func saveFiles(
+        _ end: ProcessEnd, _ sinks: inout Sinks, _ snapshot: Staging.Snapshot?, _ places: Places,
+        _ journals: inout [SaveJournal]
+    ) async throws -> RunOutput {
         for whole in [sinks.wholeStdout, sinks.wholeStderr] { try await whole?.check() }
         var (saved, directory) = ([String: SavedOutput](), SavedOutput?.none)
         if snapshot != nil || job.outputs?.isEmpty == false {
@@ -146,19 +191,18 @@ struct ProgramRun: Sendable {
                 }
                 try await sinks.outputs[name]?.write(contentsOf: source)
             }
-            if let snapshot {
+            if let snapshot, let place = places.directory {
                 let changes = Saving.Changes(left.workingDirectory, since: snapshot)
                 try saving.checkLinks(changes)
                 try await saving.checkConflicts(changes)
-                directory = try await saving.save(changes)
+                directory = try await saving.save(changes, at: place, &journals)
             }
-            for (name, entries) in left.directories { saved[name] = try await saving.save(directory: entries) }
+            for (name, place) in places.outputs.sorted(by: { $0.key < $1.key }) {
+                saved[name] = try await saving.save(directory: left.directories[name] ?? [], at: place, &journals)
+            }
             if !left.unsaved.isEmpty {
-                let names = secrets.redacting(left.unsaved.sorted().joined(separator: ", "))
-                context.withLog {
-                    $0.append(
-                        "files beside an output are not saved: \(names); make the output a directory", level: .warning)
-                }
+                let names = left.unsaved.sorted().joined(separator: ", ")
+                warn("files beside an output are not saved: \(names); make the output a directory")
             }
         }
         for (name, sink) in sinks.outputs {

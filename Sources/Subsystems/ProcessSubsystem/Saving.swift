@@ -27,17 +27,35 @@ struct Saving: Sendable {
     }
 
     /// Files that the directory has already stay, unless the program has left one with the same name.
-    func save(directory entries: [LeftFiles.Entry]) async throws -> SavedOutput {
+    func save(directory entries: [LeftFiles.Entry], at place: SaveJournal.Place, _ journals: inout [SaveJournal])
+        async throws -> SavedOutput
+    {
         let written = entries.filter { $0.status.kind == .file }
-        try await written.map(width: Staging.width) { try await write($0) }
+        if !written.isEmpty {
+            let directories = entries.filter { $0.status.kind == .directory }.map(\.target)
+            let journal = try await begin(at: place, written, removals: [], directories: directories)
+            journals.append(journal)
+            try await written.map(width: Staging.width) { try await write($0, journal) }
+        }
         for entry in entries where entry.isEmpty { try await files.makeDirectory(entry.target) }
         return SavedOutput(
             path: "\(entries[0].target)", bytes: written.reduce(0) { $0 + $1.status.bytes }, files: written.count)
     }
 
-    private func write(_ entry: LeftFiles.Entry) async throws {
+    private func begin(
+        at place: SaveJournal.Place, _ written: [LeftFiles.Entry], removals: [RootedPath], directories: [RootedPath]
+    ) async throws -> SaveJournal {
+        let writes = try await written.map(width: Staging.width) {
+            (target: $0.target, sha256: try await source($0).digest(.sha256))
+        }
+        return try await SaveJournal.begin(at: place, writes: writes, removals: removals, directories: directories)
+    }
+
+    private func write(_ entry: LeftFiles.Entry, _ journal: SaveJournal) async throws {
+        try await journal.keepReplaced(entry.target)
         let source = try await source(entry)
-        let sink = try await files.create(entry.target, WriteOptions(access: .within(entry.status.mode)))
+        let sink = try await files.create(
+            entry.target, WriteOptions(access: .within(entry.status.mode), mark: journal.mark))
         // A sink that throws has removed its file.
         try await sink.copy(source)
         try await sink.commit()
@@ -49,7 +67,7 @@ struct Saving: Sendable {
     struct Changes: Sendable {
         fileprivate let top: RootedPath
         fileprivate let snapshot: Staging.Snapshot
-        /// In the order that the program wrote them. So a crash in between leaves a state that the program could have left too.
+        /// In the order that the program wrote them. So a reader sees only states that the program could have left too.
         fileprivate let written: [LeftFiles.Entry]
         fileprivate let emptyDirectories: [RootedPath]
         /// Also what has become a file instead of a directory, or the reverse.
@@ -111,13 +129,27 @@ struct Saving: Sendable {
         }
     }
 
-    func save(_ changes: Changes) async throws -> SavedOutput {
+    func save(_ changes: Changes, at place: SaveJournal.Place, _ journals: inout [SaveJournal]) async throws
+        -> SavedOutput
+    {
         // Only the top of a removed tree is removed. If that is a link, the files of its target stay.
         let tops = changes.removed.filter { !changes.isInRemovedDirectory($0) }
-        let options = RemoveOptions(isRecursive: true, settings.stagedBounds)
-        for path in tops where changes.kinds[path] != nil { _ = try await files.remove(path, options) }
-        for entry in changes.written { try await write(entry) }
-        for path in tops where changes.kinds[path] == nil { _ = try await files.remove(path, options) }
+        let created = changes.kinds.filter {
+            $0.value == .directory && $0.key != changes.top
+                && changes.snapshot.originals[$0.key]?.status.kind != .directory
+        }.keys.sorted { $0.components.count < $1.components.count }
+        if !changes.written.isEmpty || !tops.isEmpty || !created.isEmpty {
+            let removals = Array(tops)
+            let journal = try await begin(at: place, changes.written, removals: removals, directories: created)
+            journals.append(journal)
+            for (number, path) in removals.enumerated() where changes.kinds[path] != nil {
+                try await journal.remove(number)
+            }
+            for entry in changes.written { try await write(entry, journal) }
+            for (number, path) in removals.enumerated() where changes.kinds[path] == nil {
+                try await journal.remove(number)
+            }
+        }
         for path in changes.emptyDirectories { try await files.makeDirectory(path) }
         return SavedOutput(
             path: "\(changes.top)", bytes: changes.written.reduce(0) { $0 + $1.status.bytes },
