@@ -61,6 +61,8 @@ services:
       GAIA_API_ALLOW: &hosts fleet,rabbitmq
       GAIA_BROWSER_ALLOW: *hosts
       GAIA_NETWORK_ALLOW: *hosts
+      # The default is public, like the passwords. Set your own before you save the sign-in of a real account.
+      GAIA_BROWSER_SIGN_IN_KEY: ${GAIA_BROWSER_SIGN_IN_KEY:-gaia-development-key-for-sign-ins}
       GAIA_LOG_LEVEL: notice
     volumes: [files:/srv/files]
     # Chromium's sandbox needs namespaces, which Docker's default seccomp profile forbids.

@@ -26,4 +26,5 @@ secrets:
   database-replicator: {file: "${GAIA_SECRETS:-./secrets}/database-replicator"}
   admin-token: {file: "${GAIA_SECRETS:-./secrets}/admin-token"}
   grafana-admin: {file: "${GAIA_SECRETS:-./secrets}/grafana-admin"}
+  sign-in-key: {file: "${GAIA_SECRETS:-./secrets}/sign-in-key"}
   jwt-secret: {file: "${GAIA_SECRETS:-./secrets}/jwt-secret"}

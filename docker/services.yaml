@@ -158,6 +158,8 @@ services:
       target: browser
     environment:
       GAIA_WORKER_SUBSYSTEMS: browser
+      GAIA_BROWSER_SIGN_IN_KEY_FILE: /run/secrets/sign-in-key
+    secrets: [sign-in-key]
     # Chromium's sandbox needs namespaces, which Docker's default seccomp profile forbids. Inside the sandbox, pages run under
     # Chromium's own seccomp filter, which is stricter.
     security_opt: [seccomp=unconfined]

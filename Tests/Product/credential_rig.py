@@ -122,6 +122,7 @@ class CredentialRig:
         return allowed | {
             "GAIA_WORKER_CREDENTIALS": json.dumps(credentials),
             "GAIA_SECRET_KEY": "key-from-a-variable",
+            "GAIA_BROWSER_SIGN_IN_KEY": "a key with which sign-ins are encrypted",
             "GAIA_FILE_ROOTS": f"data={self.folder / 'data'}",
             "GAIA_API_BREAKER_PERCENT": "0",
             "GAIA_LOG_LEVEL": "debug",

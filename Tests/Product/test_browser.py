@@ -1,6 +1,6 @@
 """Browser jobs in the whole program: a sign-in that passes from one worker to another, and a company's certificate authority."""
 
-import json
+import re
 import ssl
 import subprocess
 import threading
@@ -73,10 +73,10 @@ def test_another_worker_exports_and_uploads_with_a_saved_sign_in(rig: Credential
     assert rig.error(SCRIPT, steps=elsewhere, page=page)[0] == "credential.not-allowed"
     assert rig.site.requests == []
 
-    [(content,)] = database.execute("select content from gaia.browser_sign_in").fetchall()
-    [session] = [cookie["value"] for cookie in json.loads(content)["cookies"] if cookie["name"] == "sessionid"]
+    # Django's ids of sessions have 32 letters and digits. The rig's keys and the hashes have only hexadecimal digits.
     jobs = str(database.execute("select job::text from gaia.job").fetchall())
-    assert session not in jobs + logs + rig.processes.log(rig.worker)
+    words = re.findall(r"(?<![a-z0-9])[a-z0-9]{32}(?![a-z0-9])", jobs + logs + rig.processes.log(rig.worker))
+    assert [word for word in words if not re.fullmatch("[0-9a-f]+", word)] == []
 
     rig.servers.fixture("expire('sign-in expiry')")
     assert rig.error(VISIT, url=rig.django, page=page)[0] == "browser.no-sign-in"

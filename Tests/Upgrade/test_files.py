@@ -115,7 +115,7 @@ def test_other_formats_are_refused_by_name_and_stay_and_a_torn_record_blocks_not
     change_record(backup, "bucket", "response", lambda old: b"\x89another format")
     (journal,) = [name for name in backup.roots["directory"] if name.startswith(".gaia-append-")]
     backup.roots["directory"][journal] = File(b"gaia append journal 2\n", {})
-    backup.ledger, count = re.subn(r"(?m)^ada\t\{.*\\x7b", lambda row: row[0] + b'"format":2,'.hex(), backup.ledger)
+    backup.ledger, count = re.subn(r"(?m)^ada\t\{.*\\x7b", lambda row: row[0] + b'"format":3,'.hex(), backup.ledger)
     assert count == 1
 
     with new_fleet(tmp_path, backup) as (fleet, site):
@@ -131,7 +131,7 @@ def test_other_formats_are_refused_by_name_and_stay_and_a_torn_record_blocks_not
         assert [path for path, _ in site.requests if not path.startswith("/response/")] == []
 
         code, message = refusal(fleet, "browser.visit.v1", VISIT)
-        assert code == "browser.unknown-format" and f"the sign-in 'ada' {NEWER}" in message
+        assert code == "browser.unknown-format" and "the sign-in 'ada' has format 3, and this program reads only" in message
         code, message = refusal(fleet, "file.append.v1", {"path": "directory:log", "content": "more"})
         assert code == "file.unknown-format" and "gaia append journal 2" in message
 

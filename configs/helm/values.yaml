@@ -109,6 +109,8 @@ workers:
   #   kind: builtin
   #   image: {repository: registry.example/gaia-fleet-browser}
   #   subsystems: [browser]
+  #   secretFiles: {sign-in-key: {name: gaia, key: sign-in-key}}  # for saved sign-ins: openssl rand -base64 33
+  #   settings: {browser: {sign_in_key_file: /etc/gaia/sign-in-key}}
   #   resources: {limits: {memory: 3Gi}}
   #   podSecurityContext: {seccompProfile: {type: Unconfined}}  # Chromium's sandbox needs namespaces
   #   volumes: [{name: shm, emptyDir: {medium: Memory}}]

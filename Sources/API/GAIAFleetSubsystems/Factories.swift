@@ -32,8 +32,9 @@ extension SubsystemFactory {
                 settings.pool.addresses.proxy = try context.proxy()
                 let results = try context.results(bytesMax: settings.fileBytesMax)
                 let (roots, credentials) = (try context.files().roots, try context.credentials())
+                let key = try context.signInKey(settings)
                 let signIns = context.shared {
-                    SavedSignIns(pool: context.newPool(), logger: context.settings.logger("gaia"))
+                    SavedSignIns(pool: context.newPool(), logger: context.settings.logger("gaia"), key: key)
                 }
                 do throws(BrowserPoolError) {
                     return try BrowserSubsystem(
@@ -148,6 +149,19 @@ extension SubsystemFactory.Context {
                 throw ConfigurationError("worker.credentials", "\(error)")
             }
         }
+    }
+
+    fileprivate func signInKey(_ browser: BrowserSettings) throws -> SignInKey? {
+        do { try browser.signInKeyFile.map(refuseUnderRoot) } catch let error as InvalidSetting {
+            throw ConfigurationError("browser.sign_in_key_file", "\(error)")
+        }
+        let secret = try settings.secret("browser", browser.signInKey, browser.signInKeyFile, named: "sign_in_key")
+        if let secret, secret.utf8.count < SignInKey.bytesMin {
+            throw ConfigurationError(
+                "browser.sign_in_key",
+                "it must have at least \(SignInKey.bytesMin) bytes; make one with: openssl rand -base64 33")
+        }
+        return secret.map(SignInKey.init)
     }
 
     private func refuseUnderRoot(_ path: String) throws {

@@ -3,21 +3,27 @@ import FleetModel
 import Logging
 import PostgresClient
 
-/// Keeps the saved sign-ins of browser jobs in the database, so that every worker has them.
+/// Keeps the saved sign-ins of browser jobs in the database, so that every worker has them. It encrypts them, because every backup has them too.
 ///
 /// It is a subsystem without job types, so that the worker runs its clean-up.
 struct SavedSignIns: SignInStore, Subsystem {
     let pool: @Sendable () -> PostgresPool
     let logger: Logger
+    /// Without it, nothing can be saved.
+    let key: SignInKey?
 
     private static let countMax: Int64 = 10_000
     private static let cleaningInterval = Duration.seconds(300)
 
     func content(of name: String) async throws -> [UInt8]? {
-        try await execute(SQL.signInContent(name: name))
+        guard let stored = try await execute(SQL.signInContent(name: name)) else { return nil }
+        return try SignInKey.open(stored, named: name, with: key)
     }
 
+    func checkSaving() throws { if key == nil { throw SignInKey.missing } }
+
     func save(_ content: [UInt8], as name: String, origins: [String], seconds: Int) async throws -> String? {
+        guard let content = key?.seal(content, as: name) else { throw SignInKey.missing }
         _ = try await execute(SQL.signInsRemoveExpired())
         return try await execute(
             SQL.signInSave(
@@ -39,11 +45,27 @@ struct SavedSignIns: SignInStore, Subsystem {
     func run() async {
         let never = AsyncSignal()
         while true {
+            if let key {
+                do { try await encryptPlain(with: key) } catch {
+                    if !Task.isCancelled { logger.warning("readable sign-ins were not encrypted: \(error)") }
+                }
+            }
             await never.wait(atMost: Self.cleaningInterval)
             if Task.isCancelled { return }
             do { _ = try await execute(SQL.signInsRemoveExpired()) } catch {
                 if !Task.isCancelled { logger.warning("expired sign-ins were not removed: \(error)") }
             }
+        }
+    }
+
+    /// Workers of release 0.1.0 save without encryption, and can still run beside this one.
+    private func encryptPlain(with key: SignInKey) async throws {
+        _ = try await execute(SQL.signInsRemoveExpired())
+        for name in try await execute(SQL.signInsWithoutMark()) {
+            guard let stored = try await execute(SQL.signInContent(name: name)), SignInKey.isPlain(stored) else {
+                continue
+            }
+            _ = try await execute(SQL.signInEncrypt(sealed: key.seal(stored, as: name), name: name, plain: stored))
         }
     }
 

@@ -16,3 +16,11 @@ returning gaia.time_text(expires_at);
 -- A locked row is being replaced, or another worker is removing it.
 delete from gaia.browser_sign_in
 where name in (select name from gaia.browser_sign_in where expires_at <= now() for update skip locked);
+
+-- name: signInsWithoutMark :many
+-- An encrypted sign-in begins with the mark of its format.
+select name from gaia.browser_sign_in where substring(content for 10) <> '{"format":'::bytea;
+
+-- name: signInEncrypt :count
+-- A sign-in that a job has replaced meanwhile stays.
+update gaia.browser_sign_in set content = @sealed where name = @name and content = @plain;

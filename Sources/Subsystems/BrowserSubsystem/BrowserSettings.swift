@@ -14,6 +14,8 @@ package struct BrowserSettings: SettingGroup {
     package let inlineBytesMax = 128 << 10
     /// The largest download, screenshot, PDF or text in a file, and the most that one job can upload.
     package var fileBytesMax = 512 << 20
+    /// The secret with which saved sign-ins are encrypted, or its file.
+    package var signInKey, signInKeyFile: String?
     /// The most bytes that one job can send and receive.
     var trafficBytesMax: Int {
         get { pool.egress.bytesMax ?? .max }
@@ -69,6 +71,13 @@ package struct BrowserSettings: SettingGroup {
         .text(
             "browser.profile_parent", \.pool.profileParent,
             "Where browsers keep their profiles, and the uploads and downloads of running jobs."),
+        .text(
+            "browser.sign_in_key", \.signInKey, example: "a-random-text-of-at-least-32-bytes",
+            "Encrypts saved sign-ins, and is needed to save one. Give all workers the same key, and no other process. "
+                + "It is safer in GAIA_BROWSER_SIGN_IN_KEY or browser.sign_in_key_file."),
+        .text(
+            "browser.sign_in_key_file", \.signInKeyFile, example: "/etc/gaia/secrets/sign-in-key",
+            "A file that contains the key."),
         .value(
             "browser.allow", \.pool.addresses, .list, example: "[10.20.0.0/16, intranet.example]",
             "Addresses, ranges and host names that pages can reach although they are not public."

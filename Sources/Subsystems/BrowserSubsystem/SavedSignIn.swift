@@ -10,6 +10,9 @@ package protocol SignInStore: Sendable {
     /// Nil if there is none, or if it has expired.
     func content(of name: String) async throws -> [UInt8]?
 
+    /// Throws if it cannot save any sign-in. A script asks before its first step.
+    func checkSaving() throws
+
     /// Replaces an earlier sign-in with this name.
     ///
     /// - Parameter origins: only for operators; the content has them too.

@@ -55,7 +55,7 @@ final class ScriptRun {
         for (index, step) in steps.enumerated() {
             if case .typePassword(_, let name) = step.action { passwords[index] = try await credentials.password(name) }
         }
-        if parameters.saveSignIn != nil { _ = try access.signInStore }
+        if parameters.saveSignIn != nil { try access.signInStore.checkSaving() }
         if parameters.saveSignIn != nil || parameters.page?.signIn != nil { protectedTokens = [] }
         return try await access.withExchange(if: steps.contains { $0.download != nil || $0.action.kind == .upload }) {
             exchange in

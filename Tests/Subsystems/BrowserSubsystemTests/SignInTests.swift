@@ -12,6 +12,8 @@ final class SignInsInMemory: SignInStore {
 
     func content(of name: String) -> [UInt8]? { contents.withLock { $0[name] } }
 
+    func checkSaving() {}
+
     func save(_ content: [UInt8], as name: String, origins: [String], seconds: Int) -> String? {
         contents.withLock { $0[name] = content }
         return "2100-01-01T00:00:00Z"

@@ -1,4 +1,5 @@
 # The settings of `gaia worker` for the export. GAIA_FILE_ROOTS says where the root `data` is: in a directory, or in a bucket.
+# GAIA_BROWSER_SIGN_IN_KEY has the key with which the sign-in is encrypted.
 
 worker:
   credentials:
