@@ -406,6 +406,20 @@
         return { items, tokens, hasDatabases: ((await indexedDB.databases?.()) ?? []).length > 0 };
     },
 
+    // Returns {url, forms}: see LoginSigns. It reads no value of a field.
+    loginSigns() {
+        const inputs = this.elements(document).filter(one => one instanceof HTMLInputElement && this.isVisible(one));
+        const owners = new Set(inputs.filter(one => one.type === 'password').map(one => one.form));
+        const forms = [...owners].slice(0, 20).flatMap(form => {
+            const fields = inputs.filter(one => one.form === form), passwords = fields.filter(one => one.type === 'password');
+            if (passwords.length > 1 || passwords[0].autocomplete.includes('new-password')) return [];
+            const action = form && this.call(form, 'getAttribute', 'action') ? this.get(form, 'action').split(/[?#]/)[0] : '';
+            const names = fields.slice(0, 20).map(one => (one.name || one.type).slice(0, 100).toWellFormed());
+            return [{ fields: names, action: action.slice(0, 500).toWellFormed() || undefined }];
+        });
+        return { url: location.href.slice(0, 2000), forms };
+    },
+
     writeStorage(items) {
         const { local, session } = JSON.parse(items);
         for (const [key, value] of local) localStorage.setItem(key, value);

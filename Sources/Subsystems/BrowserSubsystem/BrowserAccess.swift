@@ -23,6 +23,8 @@ struct TabRequirements: Sendable {
     var savedSignIn: SavedSignIn?
     /// That of `save_sign_in`.
     var newSignIn: SignInOptions?
+    /// The `retry_status` of a visit.
+    var retriedStatuses: [Int]?
 }
 
 /// Gives a job a new page with its options, and reports what the page did.

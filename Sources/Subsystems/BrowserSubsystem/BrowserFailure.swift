@@ -35,9 +35,16 @@ enum BrowserFailure {
 
     /// - Parameter retried: the job's `retry_status`.
     static func status(_ status: Int, of page: OpenPage, retried: [Int]?) -> JobFailure {
-        JobFailure(
+        if status == 401, retried?.contains(status) != true, let ended = page.endedSignIn { return ended }
+        return JobFailure(
             StatusRules.kind(of: status, retryAfter: page.watch.page.retryAfter, retried: retried),
             code: "browser.status-\(status)", message: "the server answered \(status)")
+    }
+
+    /// Whether a document with this status is not the page that the job wants. With 304 the browser shows its cached copy, and a
+    /// document that no server has sent has 0.
+    static func isError(_ status: Int) -> Bool {
+        !StatusRules.isSuccess(status, retried: nil) && status != 304 && status != 0
     }
 
     /// The failure of a script or expression that threw an exception.

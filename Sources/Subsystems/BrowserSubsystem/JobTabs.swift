@@ -23,6 +23,8 @@ final class JobTabs {
     /// What had happened when the last page was opened. A page can open tabs and dialogs while it loads, and that fails no step.
     private var atLoad: TabActivity?
     private var hasActedSinceLoad = false
+    /// The last URL that the job has opened, and whether an action has run since.
+    private(set) var opened: (url: String, hasActed: Bool)?
     /// The document where the last action ran, unless the step has its download.
     private var watchedDocument: (tab: String, number: Int)?
     private var usedChoosers = 0
@@ -70,6 +72,7 @@ final class JobTabs {
         async throws -> Bool
     {
         (hasActedSinceLoad, unfinished[page.mainFrame]) = (false, nil)
+        opened = (url, false)
         return try await page.open(url, until: condition, selector: selector)
     }
 
@@ -89,6 +92,7 @@ final class JobTabs {
         }
         let (before, now) = (page.watch.page, ContinuousClock.now)
         typedIn = nil
+        opened?.hasActed = true
         let effects = try await page.waitingForNavigation(in: frame, body)
         let earlier = unfinished[page.mainFrame].flatMap { $0.documents == before.documents ? $0 : nil }
         unfinished[page.mainFrame] = UnfinishedActions(
@@ -119,8 +123,8 @@ final class JobTabs {
     func checkDocuments(failsOnStatus: Bool, of frame: OpenPage.Frame? = nil) throws(JobFailure) {
         for frame in [page.top, frame, unfinished[page.mainFrame]?.frame].compactMap(\.self) {
             try page.checkReached(frame)
-            if failsOnStatus, let status = page.watch.page.status(frame.id), status >= 400 {
-                throw BrowserFailure.status(status, of: page, retried: nil)
+            if failsOnStatus, let status = page.watch.page.status(frame.id), BrowserFailure.isError(status) {
+                throw BrowserFailure.status(status, of: page, retried: page.use.retriedStatuses)
             }
         }
     }

@@ -77,6 +77,7 @@ package struct PageOptions: Codable, Sendable, Hashable {
         case fileChoosers = "file_choosers"
         case invalidForms = "invalid_forms"
         case openRequests = "open_requests"
+        case loginPages = "login_pages"
     }
 
     static let headersMax = 100

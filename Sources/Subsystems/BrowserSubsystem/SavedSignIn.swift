@@ -59,6 +59,8 @@ struct SavedSignIn: Codable, Sendable {
     /// The values of the cookies and the storage that look like tokens. If all values counted, a page that shows a stored name or
     /// setting would be withheld.
     var secrets: [String] = []
+    /// Nil if its script has typed nothing, or if release 0.1.0 has saved it.
+    var loginPages: LoginPages?
 
     static let bytesMax = 1 << 20
     /// Each one makes the search of a result slower.
@@ -155,14 +157,20 @@ extension BrowserAccess {
 
     /// Saves what the tabs have for some origins. It can leave their pages.
     ///
-    /// - Parameter url: that of the current page.
-    func saveSignIn(_ options: SignInOptions, of tabs: JobTabs, at url: String, _ context: JobContext) async throws
-        -> SignInReceipt
-    {
+    /// - Parameters:
+    ///   - url: that of the current page.
+    ///   - typedIn: the pages in which the script has typed.
+    func saveSignIn(
+        _ options: SignInOptions, of tabs: JobTabs, at url: String, typedIn: LoginPages?, _ context: JobContext
+    ) async throws -> SignInReceipt {
         let page = tabs.page
         let urls = page.use.savedSignIn?.origins ?? options.origins ?? page.use.urls + [url]
         let origins = Set(urls.compactMap(PageURL.origin)).sorted()
-        let (saved, databases) = try await page.signIn(for: origins, behind: tabs.pages.dropLast())
+        var (saved, databases) = try await page.signIn(for: origins, behind: tabs.pages.dropLast())
+        // A script that only renews a sign-in types into other pages.
+        saved.loginPages = page.use.savedSignIn.map(\.loginPages) ?? typedIn
+        // A site can show its form and its content under one URL.
+        saved.loginPages?.places.remove(LoginPages.place(url))
         for secret in saved.secrets { page.credentials.protect(secret) }
         func refusal(_ message: String) -> JobFailure {
             JobFailure(.permanent, code: "browser.not-saved", message: message)

@@ -23,7 +23,7 @@ package struct ScriptParameters: JobParameters, ReadingParameters {
     /// For each step without its own `timeout_ms`; 10,000 when absent.
     package var stepTimeoutMilliseconds: Int?
     package var page: PageOptions?
-    /// Whether a step fails if it opens a page with a status of 400 or higher; false when absent.
+    /// Whether a step fails if it opens a page whose status is no success; true when absent.
     package var failOnStatus: Bool?
     package var saveSignIn: SignInOptions?
 
@@ -58,7 +58,7 @@ package struct ScriptParameters: JobParameters, ReadingParameters {
                 min: 1, max: timeoutMillisecondsMax),
             "page": PageOptions.schema,
             "fail_on_status": .boolean(
-                description: "whether a step fails if it opens a page with a status of 400 or higher"),
+                description: "whether a step fails if it opens a page whose status is no success; true when absent"),
             "save_sign_in": SignInOptions.schema,
         ], required: ["steps"], additional: false)
 

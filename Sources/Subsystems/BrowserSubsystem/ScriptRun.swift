@@ -26,6 +26,7 @@ final class ScriptRun {
     private var uploads: [Int: [StagedUpload]] = [:]
     /// The cookies and stored values that count as secrets; nil if the script neither saves nor uses a sign-in.
     private var protectedTokens: Set<String>?
+    private var loginPages: LoginPages?
     /// The size of the values of `evaluate` and `read` so far.
     private var valueBytes = 0
     /// Whether a step that can have an effect has started.
@@ -72,7 +73,7 @@ final class ScriptRun {
         }
         let use = TabRequirements(
             options: parameters.page ?? PageOptions(), urls: urls, countsConsoleErrors: true,
-            watchesRequests: parameters.failOnStatus == true
+            watchesRequests: failsOnStatus
                 || parameters.steps.contains { step in
                     if case .goto(_, .networkIdle, _) = step.action { true } else { step.action.mayHaveEffect }
                 },
@@ -110,12 +111,17 @@ final class ScriptRun {
         let end = try await checking("after the last step", tabs) {
             try await finishActions(tabs)
             try await tabs.finishActionsOfEarlierTabs(within: finishingTime)
+            // A script that ends with a wait has said what it expects, which can be the login page after it has signed out.
+            switch parameters.steps[parameters.steps.count - 1].action {
+            case .wait(.selector(_, .visible)), .wait(.text): break
+            default: try await checkSignIn(at: parameters.steps.count, tabs, page)
+            }
             return try await page.collect([], inlineUnits: 0)
         }
         context.progress(1, "all steps have finished")
         var output = ScriptOutput(finalURL: end.url, title: end.title, steps: outcomes)
         if let options = parameters.saveSignIn {
-            output.signIn = try await access.saveSignIn(options, of: tabs, at: end.url, context)
+            output.signIn = try await access.saveSignIn(options, of: tabs, at: end.url, typedIn: loginPages, context)
         }
         return output
     }
@@ -123,7 +129,33 @@ final class ScriptRun {
     /// The effects of the last action get as much time as the action itself.
     private var finishingTime: Duration { time(of: parameters.steps[actingStep ?? 0]) }
 
-    private var failsOnStatus: Bool { parameters.failOnStatus == true }
+    private var failsOnStatus: Bool { parameters.failOnStatus != false }
+
+    /// The first step that needs the saved sign-in. A script that signs in again expects the login page until it has sent the form.
+    private lazy var firstSignedInStep: Int = {
+        let last = parameters.steps.lastIndex { step in
+            switch step.action {
+            case .typePassword: true
+            case .type: parameters.saveSignIn != nil && passwords.isEmpty
+            default: false
+            }
+        }
+        return last.map { $0 + 2 } ?? 0
+    }()
+
+    private func checkSignIn(at index: Int, _ tabs: JobTabs, _ page: OpenPage, _ frame: OpenPage.Frame? = nil)
+        async throws
+    {
+        if index >= firstSignedInStep { try await tabs.checkSignIn(in: page, frame: frame) }
+    }
+
+    /// Call it before a step types. Later jobs recognise the login page by what the script saw here.
+    private func noteLoginPage(_ page: OpenPage, _ frame: OpenPage.Frame, at index: Int) async throws {
+        guard parameters.saveSignIn != nil, index < firstSignedInStep else { return }
+        var pages = loginPages ?? LoginPages()
+        pages.add(try await page.loginSigns(in: frame))
+        loginPages = pages
+    }
 
     /// Call it before the script leaves a page.
     private func finishActions(_ tabs: JobTabs) async throws {
@@ -143,7 +175,8 @@ final class ScriptRun {
             return value
         } catch let error where !(error is JobCredentials.StaleToken) {
             let own = JobFailure(browser: error)
-            let failure = own.code == "cancelled" ? own : tabs.page.use.signIn?.refusal ?? tabs.surprise ?? own
+            let cause = await tabs.cause(of: error, failsOnStatus: failsOnStatus)
+            let failure = own.code == "cancelled" ? own : tabs.page.use.signIn?.refusal ?? tabs.surprise ?? cause ?? own
             let picture = await pictureOfFailure(failure, tabs.page)
             throw JobFailure(
                 failure.kind, code: failure.code,
@@ -213,12 +246,13 @@ final class ScriptRun {
                         page, in: &outcome, isFailing: failsOnStatus || step.download != nil)
                 }
                 if step.action.kind == .goto, plan != nil, page.watch.page.documents > documents {
+                    try await checkSignIn(at: index, tabs, page)
                     try await tabs.downloadShownFile(in: page)
                 }
             }
             if let download, let plan, let options = step.download {
                 outcome.download = try await writer.commit(
-                    download, from: plan.directory, options, "-\(index + 1).download", secrets: page.secrets)
+                    download, from: plan.directory, options, "-\(index + 1).download", of: page)
             }
         } catch let error as DevToolsError where error.isPageClosed && canCloseItsTab(step, index) {
             tabs.noteWait()
@@ -242,12 +276,14 @@ final class ScriptRun {
         }
     }
 
-    /// - Parameter isFailing: whether a status of 400 or higher is an error.
+    /// - Parameter isFailing: whether a status that is no success is an error.
     private func note(_ page: OpenPage, in outcome: inout StepOutcome, isFailing: Bool) async throws {
         let snapshot = try await page.collect([], inlineUnits: 0)
         if !hasActed { try credentials.checkTokens(status: snapshot.status, from: snapshot.url) }
         (outcome.url, outcome.status) = (snapshot.url, snapshot.status == 0 ? nil : snapshot.status)
-        if isFailing, snapshot.status >= 400 { throw BrowserFailure.status(snapshot.status, of: page, retried: nil) }
+        if isFailing, BrowserFailure.isError(snapshot.status) {
+            throw BrowserFailure.status(snapshot.status, of: page, retried: nil)
+        }
     }
 
     private func perform(
@@ -263,7 +299,8 @@ final class ScriptRun {
                 // The page has replaced the iframe while the step was waiting in it.
                 continue
             }
-            try tabs.checkDocuments(failsOnStatus: failsOnStatus, of: frame)
+            // After a `goto`, `note` checks the status. It knows whether a new token can help.
+            try tabs.checkDocuments(failsOnStatus: failsOnStatus && step.action.kind != .goto, of: frame)
             if sendsPassword { try await page.waitUntilPasswordIsTaken(in: frame) }
             return
         }
@@ -273,6 +310,11 @@ final class ScriptRun {
         _ step: ScriptStep, _ index: Int, _ page: OpenPage, _ frame: OpenPage.Frame, _ tabs: JobTabs,
         _ outcome: inout StepOutcome
     ) async throws {
+        // The file would replace a good one, even if the step fails afterwards.
+        func checkBeforeCapture() async throws {
+            try tabs.checkDocuments(failsOnStatus: failsOnStatus, of: frame)
+            try await checkSignIn(at: index, tabs, page, frame)
+        }
         switch step.action {
         case .goto(let url, let condition, let selector):
             _ = try await access.metrics.timing(.navigate) {
@@ -282,6 +324,7 @@ final class ScriptRun {
             guard let password = passwords[index] else { preconditionFailure("all passwords are read at the start") }
             try await page.prepare(
                 password, for: selector, button: parameters.steps[index + 1].action.selectors.first, in: frame)
+            try await noteLoginPage(page, frame, at: index)
             try await beginEffects(of: index)
             try await page.fill(password, in: frame)
         case .click, .type, .press, .select, .check, .upload, .evaluate:
@@ -292,10 +335,13 @@ final class ScriptRun {
             tabs.noteWait()
         case .read(let selector):
             outcome.value = try counted(try await page.read(selector, in: frame).text())
+            try await checkSignIn(at: index, tabs, page, frame)
         case .screenshot(let capture):
+            try await checkBeforeCapture()
             try await protectTokens(page)
             outcome.picture = try await writer.screenshot(capture, of: page, frame: step.frame, "-\(index + 1).png")
         case .pdf(let capture):
+            try await checkBeforeCapture()
             try await protectTokens(page)
             outcome.pdf = try await writer.pdf(capture, of: page, "-\(index + 1).pdf")
         case .closeTab: break
@@ -314,6 +360,8 @@ final class ScriptRun {
         _ outcome: inout StepOutcome
     ) async throws {
         func acting(_ body: () async throws -> Void) async throws {
+            try await checkSignIn(at: index, tabs, page, frame)
+            if step.action.kind == .type { try await noteLoginPage(page, frame, at: index) }
             try await beginEffects(of: index)
             try await tabs.act(in: frame, of: page, expectsDownload: step.download != nil, body)
         }

@@ -47,12 +47,16 @@ extension ResultWriter {
     /// Moves a complete download to its root.
     func commit(
         _ download: TabDownload, from exchange: ExchangeDirectory, _ options: DownloadOptions, _ suffix: String,
-        secrets: UsedSecrets
+        of page: OpenPage
     ) async throws -> PageDownload {
         let file = try await self.file(suffix, at: options.file) { sink in
-            try await exchange.take(download) { try await sink.write($0) }
+            var ended = page.endedSignIn
+            try await exchange.take(download) { piece in
+                if let failure = ended.take(), LoginPages.isLoginPage(piece) { throw failure }
+                try await sink.write(piece)
+            }
         }
-        return PageDownload(file: file, name: secrets.prefix(255, of: download.name))
+        return PageDownload(file: file, name: page.secrets.prefix(255, of: download.name))
     }
 }
 

@@ -46,9 +46,9 @@ package struct VisitParameters: JobParameters, ReadingParameters {
     package var evaluate: String?
     package var screenshot: ScreenshotOptions?
     package var pdf: PDFOptions?
-    /// Whether a status of 400 or higher fails the job; false when absent.
+    /// Whether a status that is no success fails the job; true when absent.
     package var failOnStatus: Bool?
-    /// Statuses after which the job is retried, also without `fail_on_status`.
+    /// Statuses after which the job is retried, also if `fail_on_status` is false.
     package var retryStatus: [Int]?
     package var page: PageOptions?
     /// Set if the URL, its page or `evaluate` must start a download.
@@ -88,7 +88,7 @@ package struct VisitParameters: JobParameters, ReadingParameters {
                 ScreenshotOptions.members, additional: false, description: "take a screenshot, as a PNG or JPEG file"),
             "pdf": .object(PDFOptions.members, additional: false, description: "print the page to a PDF file"),
             "download": DownloadOptions.schema("the URL, its page or evaluate must start a download, which is saved"),
-            "fail_on_status": .boolean(description: "whether a status of 400 or higher fails the job"),
+            "fail_on_status": .boolean(description: "whether a status that is no success fails the job; true when absent"),
             "retry_status": StatusRules.schema,
             "page": PageOptions.schema,
         ], required: ["url"], additional: false)

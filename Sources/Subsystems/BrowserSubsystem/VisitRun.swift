@@ -15,6 +15,7 @@ struct VisitRun: Sendable {
     let credentials: JobCredentials
 
     private var context: JobContext { writer.context }
+    private var failsOnStatus: Bool { parameters.failOnStatus != false }
 
     func run() async throws -> VisitOutput {
         // Check this before opening the page, because opening it can have effects.
@@ -25,17 +26,20 @@ struct VisitRun: Sendable {
         let use = TabRequirements(
             options: parameters.page ?? PageOptions(), urls: [parameters.url],
             countsConsoleErrors: parameters.want?.contains(.consoleErrors) ?? false,
-            watchesRequests: parameters.condition == .networkIdle || parameters.failOnStatus == true
+            watchesRequests: parameters.condition == .networkIdle || failsOnStatus
                 || parameters.retryStatus != nil || parameters.evaluate != nil,
-            limit: .milliseconds(parameters.timeoutMilliseconds ?? VisitParameters.timeoutMillisecondsDefault))
+            limit: .milliseconds(parameters.timeoutMilliseconds ?? VisitParameters.timeoutMillisecondsDefault),
+            retriedStatuses: parameters.retryStatus)
         var (output, report) = try await access.withExchange(if: parameters.download != nil) { exchange in
             try await access.withPage(use, credentials) { tabs in
                 let output: VisitOutput
                 do { output = try await visit(tabs, exchange) } catch {
-                    throw Task.isCancelled ? error : tabs.surprise ?? error
+                    if Task.isCancelled { throw error }
+                    let cause = await tabs.cause(of: error, failsOnStatus: failsOnStatus)
+                    throw cause ?? tabs.surprise ?? error
                 }
                 if let surprise = tabs.surprise { throw surprise }
-                try tabs.checkDocuments(failsOnStatus: parameters.failOnStatus == true)
+                try tabs.checkDocuments(failsOnStatus: failsOnStatus)
                 return output
             }
         }
@@ -63,7 +67,10 @@ struct VisitRun: Sendable {
             }
             guard isPage else { return try requireNoPage() }
             context.progress(0.5, "the page has loaded")
-            if plan != nil { try checkStatus(try await page.collect([], inlineUnits: 0), page) }
+            if plan != nil || parameters.evaluate != nil || parameters.page?.signIn != nil {
+                try checkStatus(try await page.collect([], inlineUnits: 0), page)
+            }
+            try await tabs.checkSignIn(in: page)
             // Evaluate first, because the expression can change the page.
             guard let expression = parameters.evaluate else {
                 if plan != nil { try await tabs.downloadShownFile(in: page) }
@@ -81,7 +88,7 @@ struct VisitRun: Sendable {
         var output = isPage ? try await results(page, value) : VisitOutput()
         if let download, let exchange, let options = parameters.download {
             output.download = try await writer.commit(
-                download, from: exchange, options, ".download", secrets: page.secrets)
+                download, from: exchange, options, ".download", of: page)
         }
         return output
     }
@@ -99,8 +106,8 @@ struct VisitRun: Sendable {
         try credentials.checkTokens(status: snapshot.status, from: snapshot.url)
         let (status, retried) = (snapshot.status, parameters.retryStatus)
         // An error page starts no download.
-        let isFailing = parameters.failOnStatus == true || parameters.download != nil
-        if isFailing && status >= 400 || retried?.contains(status) == true {
+        let isFailing = failsOnStatus || parameters.download != nil
+        if isFailing && BrowserFailure.isError(status) || retried?.contains(status) == true {
             throw BrowserFailure.status(status, of: page, retried: retried)
         }
     }

@@ -150,9 +150,10 @@ extension BrowserTests {
         @Test("A step reports the status of the page that it opens, and can fail for it")
         func status() async throws {
             let (fixture, step) = (try BrowserFixture.shared, ##"{"do": "click", "selector": "#broken"}"##)
-            #expect(try await fixture.steps(on: "surprises", step).steps[1].status.int == 500)
+            let output = try await fixture.steps(on: "surprises", step, with: #""fail_on_status": false"#)
+            #expect(output.steps[1].status.int == 500)
             #expect(
-                try await fixture.failure(on: "surprises", step, with: #""fail_on_status": true"#).code
+                try await fixture.failure(on: "surprises", step).code
                     == "browser.status-500")
         }
 

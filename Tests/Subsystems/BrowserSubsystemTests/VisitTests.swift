@@ -57,14 +57,14 @@ extension BrowserTests {
             #expect(output.final_url.string == server.url("small?moved"))
         }
 
-        @Test("A status of 400 or higher fails the job only if requested", arguments: [404, 503])
+        @Test("A status of 400 or higher fails the job, unless it asks for that page", arguments: [404, 503])
         func status(_ status: Int) async throws {
             let (fixture, server) = (try BrowserFixture.shared, try await PageServer.shared.value)
             let url = server.url("status?status=\(status)")
-            let output = try await fixture.visit(VisitParameters(url: url, want: [.text]))
+            let output = try await fixture.visit(VisitParameters(url: url, want: [.text], failOnStatus: false))
             #expect(output.status.int == status)
             #expect(output.text.text.string?.contains("It is \(status).") == true)
-            let failure = try await fixture.failure(VisitParameters(url: url, failOnStatus: true))
+            let failure = try await fixture.failure(VisitParameters(url: url))
             #expect(failure.code == "browser.status-\(status)")
             #expect(failure.kind == (status == 404 ? .permanent : .transient))
             var retried = VisitParameters(url: url)

@@ -1,0 +1,126 @@
+import DevTools
+import FleetModel
+
+// A site that has ended a session rarely says so with a status. It shows its login page, and a job would take that for its result.
+
+/// What a page has that can make it a login page.
+struct LoginSigns: Decodable, Sendable {
+    /// A form with exactly one visible password field, which is not for a new password.
+    struct Form: Codable, Sendable, Hashable {
+        /// The names of its visible fields.
+        let fields: [String]
+        /// Where it is sent, without the query. Nil if that is the page itself.
+        let action: String?
+    }
+
+    let url: String
+    let forms: [Form]
+}
+
+/// Where a script has signed in.
+struct LoginPages: Codable, Sendable {
+    /// The pages in which it has typed. See ``place(_:)``.
+    var places: Set<String> = []
+    var forms: Set<LoginSigns.Form> = []
+
+    private static let loginWords: Set = ["login", "logon", "signin", "signon", "sso"]
+    private static let logoutWords: Set = ["logout", "logoff", "signout"]
+    private static let countMax = 20
+
+    mutating func add(_ signs: LoginSigns) {
+        if places.count < Self.countMax { places.insert(Self.place(signs.url)) }
+        forms.formUnion(signs.forms.prefix(Self.countMax - forms.count))
+    }
+
+    /// Whether the site shows a login page although the job has not asked for one.
+    ///
+    /// - Parameters:
+    ///   - opened: the last URL that the job has opened.
+    ///   - hasActed: whether an action has run since. It can have led to any page.
+    func match(_ signs: LoginSigns, opened: String, hasActed: Bool) -> Bool {
+        let (place, asked) = (Self.place(signs.url), Self.place(opened))
+        if !Self.logoutWords.isDisjoint(with: Self.words(asked)) { return false }
+        let words = Self.words(place)
+        if words.last.map(Self.loginWords.contains) == true { return place != asked }
+        if place != asked, !hasActed {
+            return !signs.forms.isEmpty || places.contains(place)
+                || !Self.loginWords.subtracting(Self.words(asked)).isDisjoint(with: words)
+        }
+        // A signed-in user can be asked for a password too, for example before a change. So we compare the form if we know it.
+        return signs.forms.contains { form in
+            forms.isEmpty || forms.contains { $0.fields == form.fields || $0.action != nil && $0.action == form.action }
+        }
+    }
+
+    /// A URL without scheme, queries and closing slash. It keeps a fragment such as `#/login`, in which applications have their path.
+    static func place(_ url: String) -> String {
+        let parts = url.split(separator: "#", maxSplits: 1).map(String.init)
+        let page = parts.first.flatMap(PageURL.comparable)?.drop { $0 != ":" }.prefix { $0 != "?" } ?? ""
+        let route = parts.dropFirst().first.flatMap { $0.contains("/") ? $0.prefix { $0 != "?" } : nil } ?? ""
+        return (page.split(separator: "/").dropFirst() + route.split(separator: "/")).joined(separator: "/")
+    }
+
+    /// The parts of a place's path. `Sign_In.php` and `wp-login.php` become `signin` and `login`.
+    private static func words(_ place: String) -> [String] {
+        place.lowercased().split(separator: "/").dropFirst().map { part in
+            let word = String(part.prefix { $0 != "." && $0 != ";" }.filter { $0 != "-" && $0 != "_" })
+            return word == "wplogin" ? "login" : word
+        }
+    }
+
+    /// Whether a download begins like a web page with one password field. A link with `download` saves whatever the site answers.
+    static func isLoginPage(_ start: [UInt8]) -> Bool {
+        // Without spaces, quotes and a byte order mark, and in lower case.
+        let text = start.filter { (0x21...0x7e).contains($0) && $0 != 0x22 && $0 != 0x27 }
+            .map { (0x41...0x5a).contains($0) ? $0 | 0x20 : $0 }
+        return text.first == UInt8(ascii: "<") && text.contains(Array("<input".utf8))
+            && text.ranges(of: Array("type=password".utf8)).count == 1
+    }
+}
+
+extension OpenPage {
+    func loginSigns(in frame: Frame) async throws -> LoginSigns {
+        try await call("loginSigns", [], in: frame, as: LoginSigns.self)
+    }
+
+    /// The failure for a login page in place of the job's own. Nil if the job uses no sign-in, or expects such pages.
+    var endedSignIn: JobFailure? {
+        guard let name = use.options.signIn, use.options.ignore?.contains(.loginPages) != true else { return nil }
+        return JobFailure(
+            .permanent, code: "browser.sign-in-ended",
+            message: "the site asks to sign in, so the sign-in '\(name)' has ended; run the script that saves it again. "
+                + "If this is the page that the job wants, add login_pages to 'page.ignore'")
+    }
+}
+
+extension JobTabs {
+    /// What a login page causes if a job looks for something else in it.
+    private static let symptoms = ["timeout", "no-element", "no-frame", "not-ready", "download", "status-403"]
+
+    /// Call it before the job takes anything from a page, or acts in it. A page that only loads can still sign in by itself.
+    func checkSignIn(in page: OpenPage, frame: OpenPage.Frame? = nil) async throws {
+        guard let failure = page.endedSignIn, let saved = page.use.savedSignIn, let opened,
+            saved.origins.contains(PageURL.origin(opened.url) ?? "")
+        else { return }
+        let known = saved.loginPages ?? LoginPages()
+        if known.match(try await page.loginSigns(in: page.top), opened: opened.url, hasActed: opened.hasActed) {
+            throw failure
+        }
+        guard let frame, frame.id != page.mainFrame else { return }
+        if known.match(try await page.loginSigns(in: frame), opened: opened.url, hasActed: true) { throw failure }
+    }
+
+    /// The reason for a failure, if the page is a login page or an error page. Nil if the failure is its own reason.
+    func cause(of error: any Error, failsOnStatus: Bool) async -> JobFailure? {
+        let code = JobFailure(browser: error).code
+        guard !Task.isCancelled, Self.symptoms.contains(where: { code == "browser.\($0)" }) else { return nil }
+        // Any other error of this look at the page matters less than the failure itself.
+        do { try await checkSignIn(in: page.until(Deadline(in: .seconds(5)))) } catch {
+            if let ended = page.endedSignIn, error as? JobFailure == ended { return ended }
+        }
+        guard failsOnStatus, let status = page.watch.page.status(page.mainFrame), BrowserFailure.isError(status) else {
+            return nil
+        }
+        return BrowserFailure.status(status, of: page, retried: page.use.retriedStatuses)
+    }
+}
