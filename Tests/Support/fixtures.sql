@@ -352,6 +352,12 @@ language sql as $$
     insert into gaia.root (name, identity, location, unsupported, is_default, is_writable) values (name, 'a', location, '{}', false, true)
 $$;
 
+-- Stores a sign-in with any content, as another release would.
+create or replace function fixture.add_sign_in(name text, content bytea) returns void
+language sql as $$
+    insert into gaia.browser_sign_in (name, origins, expires_at, content) values (name, '{}', now() + interval '1 day', content)
+$$;
+
 create or replace function fixture.set_claim_limit(new_limit_ms bigint) returns void
 language sql as $$ update gaia.pull_subsystem set claim_limit_ms = new_limit_ms $$;
 

@@ -24,6 +24,8 @@ class FileFleet:
         own = {f"GAIA_{name}_ALLOW": "127.0.0.1" for name in ("API", "NETWORK", "BROWSER")}
         own["GAIA_FILE_ROOTS"] = ",".join(f"{name}={root.location}" for name, root in self.roots.items())
         own["GAIA_WORKER_SUBSYSTEMS"] = subsystems
+        if not program:
+            own["GAIA_BROWSER_SIGN_IN_KEY"] = "the key of the sign-ins in all samples"
         for root in self.roots.values():
             own |= root.settings if isinstance(root, Bucket) else {}
         worker = self.processes.start([program or self.servers.program, "worker"], self.servers.environment | own | settings)

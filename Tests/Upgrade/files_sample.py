@@ -118,7 +118,7 @@ def sample(fleet: FileFleet, scratch: Path) -> dict[str, bytes]:
     fleet.servers.gaia("token", "remove", "python")
     publish_events(fleet.http)
     (offset, _), *events = events_after(fleet.http, -1, 3)
-    worker = fleet.start_worker(GAIA_BROWSER_SIGN_IN_KEY=SIGN_IN_KEY)
+    worker = fleet.start_worker()
     steps = [{"do": "goto", "url": f"{URL}/sign-in"}, {"do": "wait", "text": "Welcome"}]
     fleet.output("browser.script.v1", {"steps": steps, "save_sign_in": {"name": "ada"}} | PATIENT)
     facts: Document = {"live": {"after": offset, "events": events}, "lists": list_cursors(fleet), "cursors": file_cursors(fleet)}

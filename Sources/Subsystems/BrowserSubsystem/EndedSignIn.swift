@@ -88,7 +88,8 @@ extension OpenPage {
         guard let name = use.options.signIn, use.options.ignore?.contains(.loginPages) != true else { return nil }
         return JobFailure(
             .permanent, code: "browser.sign-in-ended",
-            message: "the site asks to sign in, so the sign-in '\(name)' has ended; run the script that saves it again. "
+            message:
+                "the site asks to sign in, so the sign-in '\(name)' has ended; run the script that saves it again. "
                 + "If this is the page that the job wants, add login_pages to 'page.ignore'")
     }
 }

@@ -88,7 +88,8 @@ package struct VisitParameters: JobParameters, ReadingParameters {
                 ScreenshotOptions.members, additional: false, description: "take a screenshot, as a PNG or JPEG file"),
             "pdf": .object(PDFOptions.members, additional: false, description: "print the page to a PDF file"),
             "download": DownloadOptions.schema("the URL, its page or evaluate must start a download, which is saved"),
-            "fail_on_status": .boolean(description: "whether a status that is no success fails the job; true when absent"),
+            "fail_on_status": .boolean(
+                description: "whether a status that is no success fails the job; true when absent"),
             "retry_status": StatusRules.schema,
             "page": PageOptions.schema,
         ], required: ["url"], additional: false)

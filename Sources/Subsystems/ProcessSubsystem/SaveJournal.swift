@@ -95,7 +95,9 @@ struct SaveJournal: Sendable {
     func keepReplaced(_ target: RootedPath) async throws {
         guard let number = numbers[target], !plan.writes[number].isNew else { return }
         // A file that we cannot read can still be replaced. It then keeps its new content if the save is taken back.
-        guard let source = try await place.openIfPossible(try await files.resolve(target, for: .writing)) else { return }
+        guard let source = try await place.openIfPossible(try await files.resolve(target, for: .writing)) else {
+            return
+        }
         try await place.copy(source, to: place.folder.appending("replaced-\(number)"))
     }
 
@@ -109,7 +111,9 @@ struct SaveJournal: Sendable {
     }
 
     /// From now on, the save cannot be taken back.
-    func commit() async throws { _ = try await files.remove(place.plan, RemoveOptions(isRecursive: false, Self.bounds)) }
+    func commit() async throws {
+        _ = try await files.remove(place.plan, RemoveOptions(isRecursive: false, Self.bounds))
+    }
 
     // MARK: Taking back
 
@@ -270,8 +274,9 @@ extension SaveJournal.Place {
         }
     }
 
-    fileprivate func removeIfEmpty(_ path: RootedPath) async throws {
-        guard try await kind(of: path) == .directory else { return }
+    fileprivate func removeIfEmpty(_ named: RootedPath) async throws {
+        guard try await kind(of: named) == .directory else { return }
+        let path = try await files.resolve(named, for: .writing)
         let page = try await files.list(path, limit: 100)
         guard page.entries.isEmpty, page.next == nil else { return }
         // It can have the hidden file of an unfinished write. Without the lock, that can belong to a job that still runs.
