@@ -84,7 +84,7 @@ def test_the_next_attempt_takes_back_half_of_an_output_directory(rig: Rig, data:
     (out := data / "out").mkdir()
     (out / "mine").write_text("mine")
     worker = start(rig, data, COMMANDS)
-    script = "cd $0; mkdir d$GAIA_JOB_ATTEMPT; for n in $(seq 300); do printf x >d$GAIA_JOB_ATTEMPT/$n; done"
+    script = "cd $0; mkdir d$GAIA_JOB_TOKEN; for n in $(seq 300); do printf x >d$GAIA_JOB_TOKEN/$n; done"
     job = rig.fleet.type("process.run.v1").using(key="out", backoff="fixed 100ms")
     handle = job.send(command="free", arguments=["-c", script, "{out}"], outputs={"out": "data:out/"})
     kill_when_saving(worker, out, "d1/[0-9]*", 300)

@@ -36,6 +36,7 @@ class Example:
             "SHOP_WEBHOOK": "whsec_" + base64.b64encode(secrets.token_bytes()).decode(),
         }
         self.worker_secrets = {f"GAIA_SECRET_{name}": value for name, value in self.secrets.items()}
+        self.worker_secrets["GAIA_BROWSER_SIGN_IN_KEY"] = secrets.token_hex()
         self.worker_yaml = (HERE / "worker.yaml").read_text().replace("127.0.0.1:8765", self.shop)
 
     def start(self, name, command, environment):
