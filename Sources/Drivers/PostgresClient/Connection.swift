@@ -21,8 +21,8 @@ final class Connection {
         /// If a cancelled unit has not ended by this time, its connection is closed.
         var cancelDeadline: MonotonicInstant?
         var isRepeat: Bool
-        /// Number of leading results that are not for the caller (ROLLBACK, BEGIN, settings, DISCARD PLANS).
-        var hidden: Int
+        /// The positions of the results that are not for the caller (ROLLBACK, BEGIN, settings, DISCARD PLANS), in rising order.
+        var hidden: [Int] = []
     }
 
     struct Queued {
@@ -87,6 +87,8 @@ final class Connection {
     /// Set behind a pooler: the statement that applies the settings to one transaction.
     private var localSettings: String?
     var isPooled: Bool { localSettings != nil }
+    /// Behind a pooler, this must come before the settings, because a SELECT fixes the isolation level. It ends with the transaction.
+    private static let localIsolation = "SET transaction_isolation = 'read committed'"
     /// Starts a cancel request. Returns false if that failed.
     var startCancel: (OpaquePointer) -> Bool = { _ in false }
 
@@ -191,7 +193,7 @@ final class Connection {
     }
 
     private func send(_ next: Queued, _ now: MonotonicInstant) {
-        var entry = InFlight(unit: next.unit, isRepeat: next.isRepeat, hidden: 0)
+        var entry = InFlight(unit: next.unit, isRepeat: next.isRepeat)
         var steps: [ExpectedResults.Step] = []
         var sent = true
         let settings = isPooled && (isClean || next.rollsBackFirst) && next.unit.fitsTransaction ? localSettings : nil
@@ -199,19 +201,24 @@ final class Connection {
         case .lease: preconditionFailure("leases are granted by the loop")
         case .script(let sql):
             mode = .script
-            let script = settings.map { "\($0);\n\(sql)" } ?? sql
+            let script = settings.map { "\(Self.localIsolation);\n\($0);\n\(sql)" } ?? sql
             sent = PQexitPipelineMode(handle.raw) == 1 && PQsendQuery(handle.raw, script) == 1
         case .calls(let calls):
             let isStale = planUse.time(now) >= configuration.replansAfter
             let discard = isStale && next.unit.context == .alone && next.unit.fitsTransaction ? "DISCARD PLANS" : nil
             if discard != nil { planUse.beginPeriod(now) }
-            for sql in [next.rollsBackFirst ? "ROLLBACK" : nil, next.unit.begin, settings, discard] {
+            let begin = next.unit.begin ?? (settings == nil ? nil : Self.localIsolation)
+            for sql in [next.rollsBackFirst ? "ROLLBACK" : nil, begin, settings, discard] {
                 guard let sql else { continue }
-                entry.hidden += 1
+                entry.hidden.append(entry.hidden.count)
                 sent = sent && execute(WorkUnit.Call(sql: sql), &steps)
             }
-            for call in calls {
+            for (index, call) in calls.enumerated() {
                 let renewed = isPooled && call.startsTransaction ? localSettings : nil
+                if renewed != nil {
+                    entry.hidden.append(entry.hidden.count + index)
+                    sent = sent && execute(WorkUnit.Call(sql: Self.localIsolation), &steps)
+                }
                 sent = sent && execute(renewed.map { WorkUnit.Call(sql: $0) } ?? call, &steps)
             }
             sent = sent && PQpipelineSync(handle.raw) == 1
@@ -406,7 +413,7 @@ final class Connection {
         if case .settling = cancelling { cancelling = .none }
         defer { cancelFirstIfAsked(now) }
         guard var error = entry.error else {
-            entry.results.removeFirst(min(entry.hidden, entry.results.count))
+            for index in entry.hidden.reversed() where index < entry.results.count { entry.results.remove(at: index) }
             return outbox.put(entry.unit, .success(entry.results))
         }
         if error.kind == .connectionLost { error = Self.verdict(entry, error, statementsAnswered: true) }

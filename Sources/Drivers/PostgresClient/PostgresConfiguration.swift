@@ -199,14 +199,40 @@ package struct PostgresConfiguration: Sendable {
         return keywords
     }
 
-    /// Calls that apply the time limits and ``sessionSettings``, for a SELECT. PgBouncer refuses them in the login.
+    /// What statements rely on, whatever the server, the database or the role has as its default.
+    private static let requiredSettings = [
+        "default_transaction_isolation": "read committed",
+        // Otherwise triggers do not fire. A role that cannot change it gets an error.
+        "session_replication_role": "origin",
+        // These change what a statement means.
+        "standard_conforming_strings": "on", "array_nulls": "on", "transform_null_equals": "off",
+        "gin_fuzzy_search_limit": "0",
+        // These change how values become text, and how long a day is.
+        "TimeZone": "UTC", "DateStyle": "ISO, MDY", "IntervalStyle": "postgres", "bytea_output": "hex",
+        "extra_float_digits": "1", "quote_all_identifiers": "off",
+        // Only a warning tells us that a commit has not waited for the standby.
+        "client_min_messages": "notice",
+        // A session that holds an advisory lock is idle most of the time.
+        "idle_session_timeout": "0",
+    ]
+
+    /// Calls that apply the required settings, the time limits and ``sessionSettings``, for a SELECT. PgBouncer refuses them in the login.
     ///
     /// - Parameter isLocal: whether they end with the transaction.
     func settingCalls(isLocal: Bool) -> String {
         let limits = ["statement_timeout": statementTimeout, "lock_timeout": lockTimeout]
         let milliseconds = limits.mapValues { "\($0.attoseconds / Duration.milliseconds(1).attoseconds)" }
-        return milliseconds.merging(sessionSettings) { $1 }.sorted { $0.key < $1.key }
-            .map { "set_config($$\($0)$$, $$\($1)$$, \(isLocal))" }.joined(separator: ", ")
+        var values = milliseconds.merging(sessionSettings) { $1 }.mapValues { "$$\($0)$$" }
+        // Every other value is durable, and says which standbys to wait for. We set it even then, so that a reload cannot turn it off.
+        values.merge(["synchronous_commit": "coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on')"]) {
+            given, _ in given
+        }
+        let required = Self.requiredSettings.filter { values[$0.key] == nil }.map { "('\($0)', '\($1)')" }.sorted()
+        let corrections = """
+            (SELECT count(set_config(name, value, \(isLocal))) FROM (VALUES \(required.joined(separator: ", "))) AS required (name, value)
+                WHERE current_setting(name, true) <> value)
+            """
+        return (values.map { "set_config($$\($0)$$, \($1), \(isLocal))" }.sorted() + [corrections]).joined(separator: ", ")
     }
 
     /// How long a unit waits for any answer; nil for no limit.

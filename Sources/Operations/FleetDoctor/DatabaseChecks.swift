@@ -56,15 +56,9 @@ extension Checks {
         if !server.autovacuum { setting(.autovacuumOff, "autovacuum") }
         if server.synchronousCommit == "off" {
             add(
-                .synchronousCommitOff, "database", "synchronous_commit is off.",
+                .synchronousCommitOff, "database", "synchronous_commit is off for the sessions of your applications.",
                 remedy: "set synchronous_commit = on in postgresql.conf; alter database … reset synchronous_commit",
                 advice: "turn it on for the server and the database")
-        }
-        for role in database.roles where role.commitsAsynchronously {
-            add(
-                .synchronousCommitOff, "role \(role.name)", "synchronous_commit is off for this role.",
-                remedy: "run alter role \(role.name) reset synchronous_commit, and the same with in database NAME",
-                advice: "reset it for this role")
         }
         for standby in database.standbys where standby.isSynchronous == false {
             add(

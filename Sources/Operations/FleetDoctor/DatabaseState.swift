@@ -52,8 +52,6 @@ struct DatabaseState: Sendable {
         var wide: [String] = []
         /// Privileges that it lacks, such as `insert on gaia.job`.
         var missing: [String] = []
-        /// Whether `synchronous_commit` is off for it.
-        var commitsAsynchronously = false
         /// Then ``wide`` says only that.
         var isSuperuser = false
     }

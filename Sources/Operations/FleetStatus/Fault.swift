@@ -201,8 +201,9 @@ extension Fault {
         "full-page-writes-off", .error,
         "full_page_writes is off: if the machine crashes, pages of the ledger can be corrupted.")
     package static let synchronousCommitOff = Fault(
-        "synchronous-commit-off", .error,
-        "synchronous_commit is off: a crash can lose the result of a finished job, which then runs again.")
+        "synchronous-commit-off", .warning,
+        "synchronous_commit is off: a crash can undo your own transactions, with the jobs that they enqueue. The fleet's sessions turn it on."
+    )
     package static let standbyAsynchronous = Fault(
         "standby-asynchronous", .warning,
         "A standby is asynchronous: if it is promoted, the last commits are lost and finished jobs run again.")

@@ -147,11 +147,6 @@ struct SeededFault: Sendable, CustomTestStringConvertible {
             try await deployment.roles.administer(
                 "alter database \(deployment.place.name) set synchronous_commit = off")
         },
-        SeededFault(.synchronousCommitOff) { deployment in
-            try await deployment.roles.administer(
-                "alter role \(deployment.roles[.worker]) in database \(deployment.place.name) set synchronous_commit = off"
-            )
-        },
         // The limit leaves room for pools that grow and for the doctor. The threshold is low, because connections can also close.
         SeededFault(.connectionsNearLimit, { $0.thresholds.connectionShareMax = 0.3 }) { deployment in
             try await deployment.roles.administer(

@@ -6,7 +6,9 @@
 select current_setting('server_version_num')::int4 as version, pg_is_in_recovery() as standby,
     pg_encoding_to_char(d.encoding)::text as encoding, current_setting('fsync') = 'on' as fsync,
     current_setting('full_page_writes') = 'on' as full_page_writes,
-    current_setting('synchronous_commit') as synchronous_commit, current_setting('autovacuum') = 'on' as autovacuum,
+    -- Our own session has changed it.
+    (select reset_val from pg_settings where name = 'synchronous_commit') as synchronous_commit,
+    current_setting('autovacuum') = 'on' as autovacuum,
     (select sum(numbackends) from pg_stat_database)::int4 as used,
     current_setting('max_connections')::int4 - current_setting('superuser_reserved_connections')::int4 as usable,
     (select numbackends from pg_stat_database s where s.datid = d.oid)::int4 as own_used, d.datconnlimit::int4 as own_limit,
@@ -103,11 +105,7 @@ select r.rolname::text as name, k.part,
           and not has_function_privilege(r.oid, p.oid, 'execute')
         order by 1
     ) as missing,
-    exists (
-        select from pg_db_role_setting s
-        where s.setrole = r.oid and 'synchronous_commit=off' = any (s.setconfig)
-          and s.setdatabase in (0, (select oid from pg_database where datname = current_database()))
-    ) as commits_asynchronously, r.rolsuper as is_superuser
+    r.rolsuper as is_superuser
 from known k
 join pg_roles r on r.oid = k.role
 order by name, part;
