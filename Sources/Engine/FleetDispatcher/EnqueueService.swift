@@ -94,8 +94,8 @@ final class EnqueueService: Sendable {
             if delivery.flaws.contains(.invalidUTF8) {
                 throw Rejection(.malformed, "a message property is not valid UTF-8; send properties as UTF-8")
             }
-            let json = try RawJSON(delivery.body)
-            let signal = try SignalMessage(request: json)
+            let json = try RawJSON(jobs: delivery.body)
+            let signal = try SignalMessage(request: json["jobs"] == nil ? RawJSON(delivery.body) : json)
             try delivery.checkHeaders(allowing: signal == nil ? JobHeader.times : [])
             guard delivery.properties.priority ?? 0 == 0 else {
                 throw Rejection(.malformed, "a request cannot have the property priority; give its jobs the member")

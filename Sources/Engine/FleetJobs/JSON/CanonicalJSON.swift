@@ -66,8 +66,8 @@ struct JSONNormalizer: JSONSink {
 
     private init(_ form: Form) { self.form = form }
 
-    static func text(of bytes: [UInt8], as form: Form) throws(InvalidJSON) -> String {
-        var scanner = JSONScanner(JSONNormalizer(form), depthMax: CanonicalJSON.depthMax)
+    static func text(of bytes: [UInt8], as form: Form, outerLevels: Int = 0) throws(InvalidJSON) -> String {
+        var scanner = JSONScanner(JSONNormalizer(form), depthMax: CanonicalJSON.depthMax + outerLevels)
         scanner.sink.output.reserveCapacity(bytes.count)
         do throws(InvalidJSON) {
             try bytes.withUnsafeBufferPointer { bytes throws(InvalidJSON) in
@@ -84,7 +84,7 @@ struct JSONNormalizer: JSONSink {
 
     static func failure(_ flaw: JSONFlaw) -> InvalidJSON {
         switch flaw {
-        case .tooDeep(let depthMax): InvalidJSON("the payload nests deeper than \(depthMax) levels; flatten it")
+        case .tooDeep: InvalidJSON("the payload nests deeper than \(CanonicalJSON.depthMax) levels; flatten it")
         case .unexpected(nil, let offset, let expected, let start) where start == offset:
             InvalidJSON("the payload is not valid JSON: it ends where \(expected) was expected")
         case .unexpected(_, _, let expected, let start):

@@ -106,6 +106,7 @@ public struct JobDocument: Sendable, Equatable {
             throw InvalidJobDocument("'key' is missing; it is the idempotency key")
         }
         guard let payload = fields["payload"] else { throw InvalidJobDocument("'payload' is missing") }
+        try Self.checkDepth(of: payload)
         let type: JobType
         do { type = try JobType(validating: typeName) } catch { throw InvalidJobDocument(error.description) }
         if let flaw = Job.flaw(inKey: key) { throw InvalidJobDocument(flaw) }
@@ -148,6 +149,13 @@ public struct JobDocument: Sendable, Equatable {
         if let flaw = flawInOptions { throw InvalidJobDocument(flaw) }
     }
 
+    /// The request was read with room for the levels around its payloads, so a payload can still be too deep.
+    private static func checkDepth(of payload: Substring.UTF8View) throws(InvalidJobDocument) {
+        let brackets = payload.count { $0 == UInt8(ascii: "{") || $0 == UInt8(ascii: "[") }
+        guard brackets > CanonicalJSON.depthMax else { return }
+        do { _ = try RawJSON(Array(payload)) } catch { throw InvalidJobDocument(error.description) }
+    }
+
     private static func checkSchedule(_ fields: DocumentFields, _ key: String) throws(InvalidJobDocument) {
         for (name, reason) in [
             ("delay_ms", "'every' says when its jobs run"), ("after", "each tick would wait for the same jobs"),
@@ -166,7 +174,7 @@ public struct JobDocument: Sendable, Equatable {
     /// Reads one job from JSON text.
     package init(_ bytes: [UInt8]) throws(InvalidJobDocument) {
         let text: String
-        do { text = try RawJSON(bytes).text } catch { throw InvalidJobDocument(error.description) }
+        do { text = try RawJSON(jobs: bytes).text } catch { throw InvalidJobDocument(error.description) }
         try self.init(compact: text[...].utf8)
     }
 
@@ -223,6 +231,13 @@ extension JobDocument {
             }
             if !after.isEmpty { text.member("after", json: after.document) }
         }.text
+    }
+}
+
+extension RawJSON {
+    /// Reads a job or a request with jobs. The three levels of `{"jobs": [{…}]}` do not count for the depth of a payload.
+    package init(jobs bytes: [UInt8]) throws(InvalidJSON) {
+        self.init(unchecked: try JSONNormalizer.text(of: bytes, as: .asGiven, outerLevels: 3))
     }
 }
 

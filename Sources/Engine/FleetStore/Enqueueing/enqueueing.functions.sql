@@ -84,6 +84,22 @@ begin
     end if;
 end $$;
 
+-- The longest delay, deadline and time until an expiry. `JobDocument.delayMax` in Swift is the same.
+create or replace function gaia.delay_max() returns interval language sql immutable as $$ select interval '3650 days' $$;
+
+-- Raises an error unless this is a valid backoff. `Backoff` in Swift has the same rules.
+create or replace function gaia.check_backoff(backoff text) returns void
+language plpgsql immutable as $$
+begin
+    if backoff !~ '^(fixed \S+|(exponential|linear)( \S+){2}|schedule( \S+){1,50})$' or exists (
+        select from unnest((string_to_array(backoff, ' '))[2:]) word, regexp_match(word, '^([0-9]{1,9})(ms|s|m|h|d)$') pause
+        where (pause[1]::integer <= case pause[2] when 'd' then 1 when 'h' then 24 when 'm' then 1440 when 's' then 86400 else 86400000 end)
+            is not true) then
+        raise exception '''%'' is not a valid backoff', backoff using errcode = 'invalid_parameter_value',
+            hint = 'examples: exponential 1s 10m, linear 30s 10m, fixed 5s, schedule 1s 30s 5m; a pause can be at most a day';
+    end if;
+end $$;
+
 -- Raises an error unless `run` is a valid name for a run. `Job.flaw(inRun:)` in Swift has the same rule.
 create or replace function gaia.check_run(run text) returns void
 language plpgsql immutable as $$
@@ -155,6 +171,9 @@ begin
     if payload is null or jsonb_typeof(payload) <> 'object' then
         raise exception 'the payload of a job must be a JSON object' using errcode = 'invalid_parameter_value';
     end if;
+    if gaia.is_too_deep(payload) then
+        raise exception 'the payload nests deeper than 100 levels; flatten it' using errcode = 'invalid_parameter_value';
+    end if;
     if greatest(octet_length(reply_to), octet_length(correlation_id), octet_length(subject), octet_length(traceparent)) > 255 then
         raise exception 'reply_to, correlation_id, subject and traceparent can have at most 255 bytes each'
             using errcode = 'invalid_parameter_value';
@@ -163,19 +182,18 @@ begin
         raise exception 'amq.rabbitmq.reply-to works only as the property reply_to of an AMQP message'
             using errcode = 'invalid_parameter_value', hint = 'name a queue instead';
     end if;
+    -- A delay counts from the start of the transaction, so the part that has passed does not count for its limit.
     if max_attempts is null or max_attempts not between 0 and 1000 or delay is null
-        or delay not between interval '0' and interval '100 years'
-        or deadline <= interval '0' or deadline > interval '100 years' then
-        raise exception 'max_attempts must be 0 (the type''s own) to 1000, delay and deadline at most 100 years, deadline above 0'
+        or delay not between interval '0' and gaia.delay_max() + greatest(clock_timestamp() - now(), '0')
+        or deadline not between interval '1 millisecond' and gaia.delay_max() then
+        raise exception 'max_attempts must be 0 (the type''s own) to 1000, delay and deadline at most 10 years, deadline at least 1 ms'
             using errcode = 'invalid_parameter_value';
     end if;
-    if expires_at not between '1970-01-01Z' and '9999-12-31Z' then
+    if expires_at not between '1970-01-01Z' and '9999-12-31 23:59:59.999999Z' then
         raise exception 'expires_at must be between the years 1970 and 9999, or null for never' using errcode = 'invalid_parameter_value';
     end if;
-    if backoff !~ ('^(fixed( [0-9]{1,9}(ms|s|m|h|d))|(exponential|linear)( [0-9]{1,9}(ms|s|m|h|d)){2}'
-        || '|schedule( [0-9]{1,9}(ms|s|m|h|d)){1,50})$') then
-        raise exception '''%'' is not a valid backoff', backoff using errcode = 'invalid_parameter_value',
-            hint = 'examples: exponential 1s 10m, linear 30s 10m, fixed 5s, schedule 1s 30s 5m';
+    if backoff is not null then
+        perform gaia.check_backoff(backoff);
     end if;
     if headers is not null then
         perform gaia.check_headers(headers);

@@ -249,6 +249,7 @@ create or replace function gaia.enqueue_json(document text) returns text
 language plpgsql security definer set search_path = pg_catalog, pg_temp as $$
 declare
     ms constant interval := '1 millisecond';
+    ms_max constant bigint := gaia.to_ms(gaia.delay_max());
     job pg_catalog.record;
     unknown_member pg_catalog.text;
     answer pg_catalog.text;
@@ -264,6 +265,19 @@ begin
     end if;
     if job.expires_at is not null and job.expires_in_ms is not null then
         raise exception 'give either expires_at or expires_in_ms' using errcode = 'invalid_parameter_value';
+    end if;
+    if job.delay_ms not between 0 and ms_max or job.expires_in_ms not between 1 and ms_max
+        or job.max_attempts = 0 then
+        raise exception 'delay_ms and expires_in_ms can be at most 10 years; expires_in_ms and max_attempts must be at least 1'
+            using errcode = 'invalid_parameter_value';
+    end if;
+    -- PostgreSQL would read a time without an offset in the session's time zone.
+    if job.expires_at is not null and document::jsonb ->> 'expires_at' !~* '^\d{4}-\d\d-\d\d[t ][0-9:.]+(z|[+-]\d\d:\d\d)$' then
+        raise exception 'expires_at must be a time such as 2027-01-31T08:00:00Z' using errcode = 'invalid_parameter_value';
+    end if;
+    -- Of two members with one name, jsonb keeps only the last. The other one takes at least its colon with it.
+    if cardinality(string_to_array(document, ':')) > cardinality(string_to_array(document::jsonb::text, ':')) then
+        raise exception 'an object of the job has a member twice; remove one' using errcode = 'invalid_parameter_value';
     end if;
     job.expires_at := coalesce(job.expires_at, clock_timestamp() + job.expires_in_ms * ms);
     -- gaia.enqueue counts a delay from the start of the transaction, which can be long ago.
