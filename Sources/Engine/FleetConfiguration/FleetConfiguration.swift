@@ -81,6 +81,7 @@ public struct FleetConfiguration: SettingGroup {
         try values.apply(to: &shared)
         self.values = values
         source = (file, environment, groups)
+        shared = shared(giving: [SharedSettings.self])
     }
 
     /// Reads the same file and variables again, with more groups.
@@ -111,6 +112,15 @@ public struct FleetConfiguration: SettingGroup {
         var group = Group()
         try values.apply(to: &group)
         return group
+    }
+
+    /// The shared settings of a process that also uses these groups, and so stores their fleet-wide settings.
+    package func shared(giving groups: [any SettingGroup.Type]) -> SharedSettings {
+        var shared = shared
+        for setting in SettingValues.descriptions(groups) where setting.isFleetWide {
+            shared.given[setting.key] = text(of: setting.key)
+        }
+        return shared
     }
 
     /// The text of a setting, as it was written. Nil if it was not set.

@@ -49,6 +49,11 @@ struct SettingValues: Sendable {
     mutating func read(yaml: String, name: String) throws(ConfigurationError) {
         guard let root = try Self.compose(yaml, name: name) else { return }
         try read(root, path: [], name: name)
+        // If the file is a copy of a list of all defaults, a default in it is nobody's choice for the whole fleet.
+        let listsDefaults = known.values.allSatisfy { !$0.isFleetWide || $0.fallback == nil || values[$0.key] != nil }
+        for setting in known.values where listsDefaults && setting.isFleetWide {
+            if values[setting.key]?.text == setting.fallback { values[setting.key] = nil }
+        }
     }
 
     private static func compose(_ yaml: String, name: String) throws(ConfigurationError) -> Node? {
@@ -87,7 +92,8 @@ struct SettingValues: Sendable {
                 throw ConfigurationError("\(place): \(key) must be a single value, not a list")
             }
             let text = try Self.list(sequence, of: key, name)
-            if !text.isEmpty { try set(key, text, place) }
+            // For the whole fleet, an empty list is not the same as none: it replaces the stored one.
+            if !text.isEmpty || setting.isFleetWide { try set(key, text, place) }
         case .scalar(let scalar):
             // An empty section or setting means the default.
             if scalar.string.isEmpty || node.tag == Tag(.null) {

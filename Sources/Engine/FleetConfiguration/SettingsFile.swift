@@ -24,10 +24,11 @@ extension FleetConfiguration {
                     indentation += "  "
                 }
                 let name = path.last ?? ""
-                if let fallback = setting.fallback {
+                // A fleet-wide setting in a copy of this file would replace the fleet's value.
+                if let fallback = setting.fallback, !setting.isFleetWide {
                     lines.append("\(indentation)\(name): \(fallback)")
                 } else {
-                    lines.append("\(indentation)# \(name): \(setting.example ?? "")")
+                    lines.append("\(indentation)# \(name): \(setting.fallback ?? setting.example ?? "")")
                 }
             }
         }

@@ -91,6 +91,7 @@ package final class Dispatcher: Service {
                     try await store.awaitReady(
                         configuration.database, schemas: configuration.schemas, limit: configuration.startWait,
                         logger: logger)
+                    try await store.join(configuration.shared, as: configuration.name, logger: logger)
                     try await store.retryingLocks(for: configuration.startWait) {
                         try await store.remember(subsystems: configuration.subsystems)
                     }
@@ -148,7 +149,7 @@ package final class Dispatcher: Service {
         let duties = [
             Duty("stage", wakeUp: jobsDue, context.stageJobs),
             Duty("cron", context.runSchedules),
-            Duty("retain", RetainDuty(context, retention: configuration.retention).round),
+            Duty("retain", RetainDuty(context).round),
             Duty("compare", QueueComparison(context, link: publishing).round),
             Duty("rescue", RescueDuty(context).round),
             Duty("sweep", wakeUp: context.epochEnded, context.sweepBacklogs),
@@ -190,7 +191,7 @@ package final class Dispatcher: Service {
         }
         try await runTogether([
             publisher.run, consumer.run, leadership.run, demand.run, requests.run, requests.followTypes, unroutable.run,
-            ordered.run, followNotifications,
+            ordered.run, followNotifications, { [self] in await store.follow(configuration.shared) },
         ]) { [self] in
             logger.info("dispatcher \(configuration.name) serves")
             onReady()

@@ -50,7 +50,7 @@ package struct DispatcherSettings: SettingGroup {
 
     package static let sections = [
         "retention":
-            "How long finished jobs are kept. Until then a repeat with the same key runs nothing (docs/scaling.md)."
+            "How long finished jobs are kept. Until then a repeat with the same key runs nothing. A dispatcher stores these for the whole fleet (docs/scaling.md)."
     ]
 
     package static let settings: [Setting<DispatcherSettings>] = [
@@ -59,15 +59,15 @@ package struct DispatcherSettings: SettingGroup {
             "How long a worker may be without its advisory lock before its jobs go to others."),
         .number(
             "retention.succeeded_hours", \.retention.succeededHours, 1...Retention.hoursMax,
-            "How long succeeded or cancelled jobs are kept."),
-        .number("retention.discarded_hours", \.retention.discardedHours, 1...Retention.hoursMax, "Discarded jobs."),
+            "How long succeeded or cancelled jobs are kept.").fleetWide,
+        .number("retention.discarded_hours", \.retention.discardedHours, 1...Retention.hoursMax, "Discarded jobs.").fleetWide,
         .number(
             "retention.details_hours", \.retention.detailsHours, 1...Retention.hoursMax,
-            "Payloads, outputs, steps and logs of jobs that cannot run again. At the latest they go with their job."),
+            "Payloads, outputs, steps and logs of jobs that cannot run again. At the latest they go with their job.").fleetWide,
         .value(
             "retention.types", \.retention.rules, .list,
             example: "[mail.send.v1 details=10m succeeded=1d, api discarded=7d]",
-            "Other times for some types or subsystems."
-        ) { try Retention.rules(parsing: $0) },
+            "Other times for some types or subsystems. To remove all that the fleet has, write none."
+        ) { $0 == "none" ? [:] : try Retention.rules(parsing: $0) }.fleetWide,
     ]
 }

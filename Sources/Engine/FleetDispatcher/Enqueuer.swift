@@ -60,7 +60,7 @@ package final class Enqueuer: Sendable {
 
     private let ledger: any LedgerReader
     private let publisher: AMQPPublisher?
-    private let payloadBytesMax: Int
+    private let payloadBytesMax: @Sendable () -> Int
     private let patience: Duration
     private let known: KnownTypesCache
     private let uncheckedAfter: Duration?
@@ -79,7 +79,7 @@ package final class Enqueuer: Sendable {
     ///   - uncheckedAfter: if the ledger does not answer in this time, immediate jobs are published anyway, and a worker finds the
     ///     repeats among them. With nil, no job is published before the ledger has it.
     package init(
-        ledger: any LedgerReader, publisher: AMQPPublisher?, payloadBytesMax: Int, check: JobCheck, patience: Duration,
+        ledger: any LedgerReader, publisher: AMQPPublisher?, payloadBytesMax: @autoclosure @escaping @Sendable () -> Int, check: JobCheck, patience: Duration,
         uncheckedAfter: Duration? = nil
     ) {
         (self.ledger, self.publisher, self.payloadBytesMax) = (ledger, publisher, payloadBytesMax)
@@ -147,7 +147,7 @@ package final class Enqueuer: Sendable {
                     }
                 )
                 let flaw = flaws.removeFirst()
-                if let flaw = document.flaw(inSizeOver: payloadBytesMax) ?? document.flawInOptions ?? flaw {
+                if let flaw = document.flaw(inSizeOver: payloadBytesMax()) ?? document.flawInOptions ?? flaw {
                     line.status = .invalid
                     line.message = flaw
                 } else if let refusal = refusals[document.job.type], relay == nil || document.isImmediate {

@@ -65,7 +65,7 @@ extension DutyContext {
     /// Publishes a marker, or notes that the queue is empty.
     ///
     /// - Returns: the number of messages in the queue.
-    private func mark(_ queue: String, of subsystem: String, _ session: AMQPSession) async throws -> Int {
+    func mark(_ queue: String, of subsystem: String, _ session: AMQPSession) async throws -> Int {
         guard let (marker, isDue) = try await store.marker(for: subsystem, patience: Self.markerInterval) else {
             return 0
         }

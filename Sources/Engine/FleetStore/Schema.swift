@@ -40,7 +40,7 @@ package struct Schema: Sendable {
         typealias Text = EmbeddedText
         // Both lists follow the drawing in FleetStore.swift, from the bottom to the top.
         let tables = [
-            Text.workers_tables_sql, Text.queues_tables_sql, Text.timeline_tables_sql,
+            Text.workers_tables_sql, Text.queues_tables_sql, Text.timeline_tables_sql, Text.settings_tables_sql,
             Text.outbox_tables_sql,
             Text.jobs_tables_sql, Text.stopping_tables_sql,
             Text.people_tables_sql,
@@ -99,6 +99,7 @@ package struct Schema: Sendable {
         let migrations = [
             Text.migration_2_role_ids_sql,
             Text.migration_3_people_sql,
+            Text.migration_4_settings_sql,
         ]
         return Schema(
             name: "engine", tables: tables.joined(separator: "\n"), migrations: migrations, functions: functions)

@@ -51,6 +51,7 @@ extension Worker {
                 if limits.hasUnanswered { try await limits.compareWithLedger(owner) }
                 rechecked = (try await store.recheckedClaims(of: owner), .now)
                 (server, claimsAt) = (current, .now + Self.claimsInterval)
+                try await store.refresh(configuration.shared)
             } catch {
                 // The next round tries again. The pool logs outages.
                 logger.debug("the worker could not compare its jobs with the ledger: \(error)")

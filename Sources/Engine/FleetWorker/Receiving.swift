@@ -59,6 +59,9 @@ extension Worker {
         var failures = 0
         while true {
             do {
+                // Another process may have just raised the limit.
+                let bytesMax = UInt64(configuration.payloadBytesMax)
+                if batch.contains(where: { $0.bodyBytes > bytesMax }) { try await store.refresh(configuration.shared) }
                 return try await decode(names) { index throws(Rejection) in try parse(batch[index]) }
             } catch {
                 // The pool logs outages.

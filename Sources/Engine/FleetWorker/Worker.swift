@@ -208,6 +208,10 @@ public final class Worker: Service {
                     try await store.awaitReady(
                         configuration.database, schemas: configuration.schemas, limit: configuration.startWait,
                         logger: logger)
+                    // An intake is part of a process that has joined already.
+                    if configuration.mode == .push {
+                        try await store.join(configuration.shared, as: configuration.name, logger: logger)
+                    }
                     try await FleetBroker.awaitReady(
                         configuration.amqp, FleetBroker.topology(subsystems: subsystems),
                         limit: configuration.startWait, logger: logger, noteVanished: store.note(vanished:))

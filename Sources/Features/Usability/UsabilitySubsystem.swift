@@ -23,6 +23,7 @@ package final class UsabilitySubsystem: Subsystem {
     static let slotsMax = 32
 
     private let settings: UsabilitySettings
+    private let fleet: FleetWideSettings
     private let turns = BatchTurns()
     private let pool: @Sendable () -> PostgresPool
     /// By outcome. They start at zero, so that Prometheus sees their first increase.
@@ -31,9 +32,9 @@ package final class UsabilitySubsystem: Subsystem {
 
     /// - Parameter pool: is called for each job, so a worker without such jobs needs no connections.
     package init(
-        _ settings: UsabilitySettings, metrics: any MetricsFactory, pool: @escaping @Sendable () -> PostgresPool
+        _ settings: UsabilitySettings, fleet: FleetWideSettings, metrics: any MetricsFactory, pool: @escaping @Sendable () -> PostgresPool
     ) {
-        (self.settings, self.pool) = (settings, pool)
+        (self.settings, self.fleet, self.pool) = (settings, fleet, pool)
         events = ["stored", "repeated", "withheld", "rejected"].reduce(into: [:]) {
             $0[$1] = Counter(label: "gaia_usability_events_total", dimensions: [("outcome", $1)], factory: metrics)
         }
@@ -64,7 +65,9 @@ package final class UsabilitySubsystem: Subsystem {
 
     package func close() async {}
 
-    private var store: UsabilityStore { UsabilityStore(pool: pool(), settings) }
+    private var store: UsabilityStore {
+        get throws { UsabilityStore(pool: pool(), try fleet.applied(to: settings)) }
+    }
 
     private func record(_ batch: RecordParameters, key: String) async throws -> RecordOutput {
         let output = try await turns.take(for: batch) { try await store.record(batch) }

@@ -21,7 +21,7 @@ extension FleetConfiguration {
         var configuration = HTTPConfiguration(
             address: address, amqp: try amqp(name), database: try database(name), name: name)
         configuration.settings = settings
-        configuration.shared = shared
+        configuration.shared = shared(giving: features.on.flatMap(\.settings))
         configuration.jwt = try jwt()
         configuration.grants = features.grants
         configuration.schemas = features.schemas

@@ -163,6 +163,7 @@ package final class HTTPService: Service {
     private func awaitServers() async throws {
         let limit = configuration.startWait
         try await store.awaitReady(configuration.database, schemas: configuration.schemas, limit: limit, logger: logger)
+        try await store.join(configuration.shared, as: configuration.name, logger: logger)
         try await store.retryingLocks(for: limit) { try await store.remember(configuration.jobTypes) }
         try await FleetBroker.awaitReady(
             configuration.amqp, configuration.topology, limit: limit, logger: logger,
@@ -174,7 +175,8 @@ package final class HTTPService: Service {
         let parts = context.parts.map { part -> @Sendable () async throws -> Void in
             { do { try await part.run() } catch  where Task.isCancelled {} }
         }
-        try await runTogether(parts + [context.authenticator.run, context.unfinished.run]) { [self] in
+        let settings: @Sendable () async throws -> Void = { [self] in await store.follow(configuration.shared) }
+        try await runTogether(parts + [context.authenticator.run, context.unfinished.run, settings]) { [self] in
             try await serve()
             await context.authenticator.storeUsage()
             for part in context.parts.reversed() { await part.finish() }

@@ -55,6 +55,8 @@ package struct SettingDescription: Sendable {
     package let summary: String
     /// Whether subsystems can have their own values. Then the last part of the key is replaced by the subsystem's name.
     package let isPerSubsystem: Bool
+    /// Whether the ledger stores one value for all processes: see ``FleetWideSettings``.
+    package var isFleetWide = false
 
     /// The environment variable, such as `GAIA_WORKER_LEASE_MS` for `worker.lease_ms`.
     package var variable: String { Self.variable(of: key) }
@@ -86,7 +88,7 @@ package struct InvalidSetting: Error, Sendable, CustomStringConvertible {
 ///
 /// Use the factory method for the property's type, such as ``number(_:_:_:_:)`` or ``flag(_:_:_:)``.
 public struct Setting<Group: SettingGroup>: Sendable {
-    package let description: SettingDescription
+    package private(set) var description: SettingDescription
     /// Parses the text and sets the property. `subsystem` is the subsystem that the value is for; nil for all.
     package let apply: @Sendable (inout Group, _ text: String, _ subsystem: String?) throws(InvalidSetting) -> Void
 
@@ -99,6 +101,13 @@ public struct Setting<Group: SettingGroup>: Sendable {
             key: key, kind: kind, fallback: fallback, example: example, summary: summary, isPerSubsystem: isPerSubsystem
         )
         self.apply = apply
+    }
+
+    /// The same setting, with one value for all processes.
+    package var fleetWide: Setting {
+        var setting = self
+        setting.description.isFleetWide = true
+        return setting
     }
 
     /// A setting of any type.

@@ -2,10 +2,24 @@
 package struct SharedSettings: SettingGroup {
     /// How long to wait for the broker and the database at the start.
     package var startWait: Duration = .seconds(60)
-    /// The largest payload of a job.
-    package var payloadBytesMax = DefaultLimits.payloadBytes
-    /// The largest output of a job or a step.
-    package var outputBytesMax = DefaultLimits.outputBytes
+    /// The fleet-wide settings that this process stores at its start, by key.
+    package var given: [String: String] = [:]
+    /// All copies of these settings share it.
+    package let fleetWide = FleetWideSettings()
+    /// They apply while the ledger has no limits.
+    private var own = (payloadBytes: DefaultLimits.payloadBytes, outputBytes: DefaultLimits.outputBytes)
+
+    /// The largest payload of a job. It can change while the process runs.
+    package var payloadBytesMax: Int {
+        get { fleetWide.number("limits.payload_bytes") ?? own.payloadBytes }
+        set { own.payloadBytes = newValue }
+    }
+
+    /// The largest output of a job or a step. It can change while the process runs.
+    package var outputBytesMax: Int {
+        get { fleetWide.number("limits.output_bytes") ?? own.outputBytes }
+        set { own.outputBytes = newValue }
+    }
 
     package init() {}
 
@@ -13,8 +27,8 @@ package struct SharedSettings: SettingGroup {
         .duration(
             "start.wait_ms", \.startWait, 0...3_600_000,
             "How long a process waits for the broker and the database when it starts. Then it exits with status 69."),
-        .number("limits.payload_bytes", \.payloadBytesMax, 1...16_777_216, "The largest payload of a job."),
-        .number("limits.output_bytes", \.outputBytesMax, 1...16_777_216, "The largest output of a job or a step."),
+        .number("limits.payload_bytes", \.payloadBytesMax, 1...16_777_216, "The largest payload of a job.").fleetWide,
+        .number("limits.output_bytes", \.outputBytesMax, 1...16_777_216, "The largest output of a job or a step.").fleetWide,
     ]
 }
 

@@ -49,12 +49,13 @@ begin
     return octet_length(payload) - octet_length(outside_strings) + octet_length(replace(outside_strings, ' ', ''));
 end $$;
 
--- Raises an error if the leader would discard a job with this payload as too large. Until a dispatcher has led, we know no limit.
+-- Raises an error if the leader would discard a job with this payload as too large.
 create or replace function gaia.check_payload_size(payload jsonb) returns void
 language plpgsql stable as $$
 declare
-    bytes_max constant bigint := (select payload_bytes_max from gaia.leader);
-    bytes constant bigint := case when bytes_max is not null then gaia.payload_size(payload::text, bytes_max) end;
+    bytes_max constant bigint := coalesce(
+        (select value::bigint from gaia.setting where key = 'limits.payload_bytes'), (select payload_bytes_max from gaia.leader), 1 << 20);
+    bytes constant bigint := gaia.payload_size(payload::text, bytes_max);
 begin
     if bytes > bytes_max then
         raise exception 'the payload has % bytes, but at most % are allowed (limits.payload_bytes)', bytes, bytes_max

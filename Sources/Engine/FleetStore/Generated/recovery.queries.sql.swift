@@ -184,6 +184,35 @@ extension SQL {
         return _statement.count(_values)
     }
 
+    static func messagesHeld(subsystems: [String]) -> PostgresQuery<Int> {
+        let _statement = PostgresStatement(name: "FleetStore.messagesHeld", sql: ###"""
+            update gaia.queue set held_at = now()
+            where subsystem = any (array(select subsystem from gaia.queue where subsystem = any ($1::text[]) order by subsystem for update))
+            """###)
+        let _values: [PostgresValue] = [.textArray(subsystems.map { .some($0) })]
+        return _statement.count(_values)
+    }
+
+    struct QueuesCheckedRow: Sendable {
+        let subsystem: String
+        let isHeld: Bool
+    }
+
+    static func queuesChecked(subsystems: [String], times: [PostgresTimestamp]) -> PostgresQuery<[QueuesCheckedRow]> {
+        let _statement = PostgresStatement(name: "FleetStore.queuesChecked", sql: ###"""
+            select subsystem, (held_at >= asked_at) is true as is_held
+            from unnest($1::text[], $2::timestamptz[]) as given (subsystem, asked_at) join gaia.queue using (subsystem)
+            where checked_until between asked_at and now()
+            """###)
+        let _values: [PostgresValue] = [
+            .textArray(subsystems.map { .some($0) }),
+            .timestampArray(times.map { .some($0) })
+        ]
+        return _statement.many(_values) { row throws(PostgresError) -> QueuesCheckedRow in
+            try QueuesCheckedRow(subsystem: row.text(0), isHeld: row.bool(1))
+        }
+    }
+
     static func doubtWorkers(span: Duration, subsystems: [String]?) -> PostgresQuery<Int> {
         let _statement = PostgresStatement(name: "FleetStore.doubtWorkers", sql: ###"""
             update gaia.worker set doubted_until = greatest(doubted_until, now() + gaia.from_ms($1::int8))

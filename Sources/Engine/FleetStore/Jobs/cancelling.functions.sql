@@ -3,7 +3,7 @@
 -- Cancels a job in any state. Other services can call it too, in their own transactions.
 --   select gaia.cancel('api', 'order-17', 'the customer left');
 -- Returns 'cancelled' (the job has ended now), 'requested' (it runs, or it must first stop its children and undo its steps),
--- 'noted' (there is no such job yet; it is cancelled if it arrives within a week of the first request), or 'finished' (too late).
+-- 'noted' (there is no such job yet; it is cancelled if it is sent within a week of the first request), or 'finished' (too late).
 -- Pass false for `is_decision` if the job is cancelled only because its run, its caller or an upstream job was cancelled.
 create or replace function gaia.cancel(
     the_subsystem text, the_key text, the_reason text default 'cancelled', is_decision boolean default true) returns text

@@ -62,6 +62,14 @@ extension FleetStore {
     @discardableResult
     package func confirmMarkers() async throws -> Int { Int(try await pool.execute(SQL.queueConfirm())) }
 
+    /// Picks the queues that all messages from before the given times have left.
+    ///
+    /// - Returns: by subsystem, whether a worker may still hold some of them.
+    package func checkedQueues(since times: [String: PostgresTimestamp]) async throws -> [String: Bool] {
+        let rows = try await pool.execute(SQL.queuesChecked(subsystems: Array(times.keys), times: Array(times.values)))
+        return Dictionary(uniqueKeysWithValues: rows.map { ($0.subsystem, $0.isHeld) })
+    }
+
     /// What a worker checks all the time.
     ///
     /// - Returns: `server` changes with each failover, restore or restart. If `report` is set, a marker waits for the worker to
@@ -84,6 +92,7 @@ extension FleetStore {
         _ jobs: [JobIdentity], by worker: Int64, at time: PostgresTimestamp, returned: ContinuousClock.Instant? = nil
     ) async throws {
         try await noteMessages(of: jobs, for: .zero)
+        if !jobs.isEmpty { try await pool.execute(SQL.messagesHeld(subsystems: Array(Set(jobs.subsystems)))) }
         let sinceReturn: Duration? = returned.map { $0.duration(to: .now) }
         try await pool.execute(SQL.messagesReported(worker: worker, sinceReturn: sinceReturn, reportedAt: time))
     }

@@ -131,6 +131,18 @@ with voided as (
 )
 update gaia.worker set reported_at = @reported_at where id = @worker;
 
+-- name: messagesHeld :count
+-- Records that a worker holds messages from these queues. Their jobs may not be in the ledger yet.
+update gaia.queue set held_at = now()
+where subsystem = any (array(select subsystem from gaia.queue where subsystem = any (@subsystems::text[]) order by subsystem for update));
+
+-- name: queuesChecked :many
+-- Picks the queues through which a marker has come that was sent at the given time or later, and whose workers have reported since.
+-- `is_held`: one of them still held messages.
+select subsystem, (held_at >= asked_at) is true as is_held
+from unnest(@subsystems::text[], @times::timestamptz[]) as given (subsystem, asked_at) join gaia.queue using (subsystem)
+where checked_until between asked_at and now();
+
 -- name: doubtWorkers :count
 -- null: @subsystems
 -- Flags the workers whose messages the broker may have lost. If such a worker dies within @span_ms, the leader publishes its last results

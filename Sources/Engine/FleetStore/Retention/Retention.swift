@@ -64,6 +64,11 @@ package struct Retention: Sendable, Equatable {
         }
     }
 
+    /// How long the rows of these jobs stay.
+    fileprivate func keyTime(of range: RetentionRange) -> Duration {
+        time(of: range.part == .details ? .succeeded : range.part, for: range.type)
+    }
+
     /// Rows that belong to no job, such as a signal whose job has not come.
     fileprivate var otherHours: Int { max(succeededHours, 7 * 24) }
 }
@@ -75,7 +80,35 @@ package struct RetentionRange: Sendable {
     let start: PostgresTimestamp
 }
 
+/// How far the queues have been read. Retention must not delete a key, a request to cancel or a signal while a message for it can
+/// still be in a queue. So their times end only when the queue has been read past that end.
+package struct QueueLags: Sendable {
+    /// By subsystem: the ledger has seen all messages that were sent before this time.
+    package var readUntil: [String: ContinuousClock.Instant] = [:]
+    /// The subsystems of which we know no such time. A subsystem that is in neither has no queue.
+    package var unread: Set<String> = []
+
+    /// As if all queues were empty.
+    package init() {}
+
+    /// Nil if its queue is unread.
+    fileprivate func lag(of subsystem: String) -> Duration? {
+        unread.contains(subsystem) ? nil : readUntil[subsystem]?.duration(to: .now) ?? .zero
+    }
+
+    fileprivate var longest: Duration { readUntil.values.min()?.duration(to: .now) ?? .zero }
+}
+
 extension FleetStore {
+    /// Whether retention would delete something for which a message can still be in a queue.
+    package func needsQueueLags(_ ranges: [RetentionRange], _ retention: Retention) async throws -> Bool {
+        let row = try await pool.execute(SQL.retainAwaited(hours: retention.otherHours))
+        return row.isDue || ranges.contains { range in
+            let age = row.now.microsecondsSinceUnixEpoch - range.start.microsecondsSinceUnixEpoch
+            return .microseconds(age) > retention.keyTime(of: range)
+        }
+    }
+
     package func retentionRanges() async throws -> [RetentionRange] {
         try await pool.execute(SQL.retainRanges())
     }
@@ -84,10 +117,16 @@ extension FleetStore {
     ///
     /// - Returns: how many jobs were deleted, and the rest of the range if more can be due.
     package func retain(
-        _ range: RetentionRange, _ retention: Retention, term: Int64
+        _ range: RetentionRange, _ retention: Retention, term: Int64, lags: QueueLags = QueueLags()
     ) async throws -> (deleted: Int, rest: RetentionRange?) {
-        let time = retention.time(of: range.part, for: range.type)
-        let keyTime = range.part == .details ? retention.time(of: .succeeded, for: range.type) : time
+        var (time, keyTime) = (retention.time(of: range.part, for: range.type), retention.keyTime(of: range))
+        let lag = lags.lag(of: String(range.type.prefix { $0 != "." }))
+        // Details that have no shorter time go with their job, which saves a write. But they do not wait for a queue that nobody reads.
+        if time == keyTime, lag != nil || range.part != .details {
+            guard let lag else { return (0, nil) }
+            time += lag
+        }
+        keyTime += lag ?? .hours(Retention.hoursMax)
         let query = SQL.retain(
             type: range.type, keptAs: range.part.rawValue, time: time, keyTime: keyTime, start: range.start, term: term)
         guard let row = try await pool.execute(query) else { return (0, nil) }
@@ -95,14 +134,15 @@ extension FleetStore {
     }
 
     /// Deletes old workers, waiters, requests to cancel, notes of dead letters, limits' buckets, and the records of what operators did.
-    package func retainRest(_ retention: Retention, term: Int64) async throws {
-        try await pool.execute(SQL.retainRest(term: term, hours: retention.otherHours))
+    package func retainRest(_ retention: Retention, term: Int64, lags: QueueLags = QueueLags()) async throws {
+        try await pool.execute(SQL.retainRest(term: term, hours: retention.otherHours, lag: lags.longest, unread: Array(lags.unread)))
     }
 
     /// Deletes some old signals whose job has not come.
     ///
     /// - Returns: whether more can be left.
-    package func retainSignals(_ retention: Retention, term: Int64, atMost limit: Int = 5_000) async throws -> Bool {
-        try await pool.execute(SQL.retainSignals(hours: retention.otherHours, term: term, atMost: limit)) == limit
+    package func retainSignals(_ retention: Retention, term: Int64, lags: QueueLags = QueueLags(), atMost limit: Int = 5_000) async throws -> Bool {
+        let query = SQL.retainSignals(hours: retention.otherHours, lag: lags.longest, unread: Array(lags.unread), term: term, atMost: limit)
+        return try await pool.execute(query) == limit
     }
 }

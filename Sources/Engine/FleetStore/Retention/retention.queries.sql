@@ -18,6 +18,17 @@ with recursive first (type, kept_as, kept_from) as (
 )
 select type, kept_as as part, kept_from as start from first;
 
+-- name: retainAwaited :one
+-- Returns the time, and whether something that waits for a job that has not arrived is old enough to be deleted.
+select now(),
+    exists (
+        select from gaia.cancellation
+        where requested_at < due and not exists (select from gaia.job_by_key(cancellation.subsystem, cancellation.key)))
+    or exists (select from gaia.run_cancellation where requested_at < due)
+    or exists (select from gaia.signal where is_early and sent_at < due)
+    or exists (select from gaia.waiter where created_at < due) as is_due
+from (select now() - @hours::int4 * interval '1 hour') ages (due);
+
 -- name: retain :optional
 -- null: next
 -- @time_ms: the retention time of @kept_as. @key_time_ms: how long to keep the jobs' rows.
@@ -29,11 +40,12 @@ select (outcome).deleted, (outcome).next from round;
 
 -- name: retainSignals :one
 -- Deletes old signals whose job never arrived. If the job has arrived, we clear `is_early`, and the signal then stays as long as
--- the job does.
+-- the job does. @lag_ms, @unread: see `QueueLags`.
 with old as materialized (
     select key, number, exists (select from gaia.job_by_key(signal.subsystem, signal.key)) as has_job
     from gaia.signal
-    where is_early and sent_at < now() - @hours::int4 * interval '1 hour' and exists (select from gaia.leader where term = @term)
+    where is_early and sent_at < now() - @hours::int4 * interval '1 hour' - gaia.from_ms(@lag_ms::int8)
+      and subsystem <> all (@unread::text[]) and exists (select from gaia.leader where term = @term)
     order by sent_at
     limit @at_most::int4
     for update skip locked
@@ -48,8 +60,12 @@ select count(*) from old;
 
 -- name: retainRest :count
 -- Deletes old rows from the smaller tables, such as gone workers and dead letters. We leave locked rows to the next round.
+-- @lag_ms, @unread: see `QueueLags`.
 with now_leading as (
     select from gaia.leader where term = @term
+), awaited (since) as (
+    -- What has waited for a job since before this time can go, unless the job can still be in a queue.
+    select now() - @hours::int4 * interval '1 hour' - gaia.from_ms(@lag_ms::int8) from now_leading
 ), workers as (
     delete from gaia.worker
     where state = 'gone' and gone_at < now() - @hours::int4 * interval '1 hour' and exists (select from now_leading)
@@ -57,7 +73,7 @@ with now_leading as (
     delete from gaia.waiter
     where ctid = any (array(
         select ctid from gaia.waiter
-        where created_at < now() - @hours::int4 * interval '1 hour' and exists (select from now_leading)
+        where created_at < (select since from awaited) and subsystem <> all (@unread::text[])
           and not exists (select from gaia.job_by_key(waiter.subsystem, waiter.key))
         for update skip locked))
 ), cancellations as (
@@ -65,7 +81,7 @@ with now_leading as (
     delete from gaia.cancellation
     where ctid = any (array(
         select ctid from gaia.cancellation
-        where requested_at < now() - @hours::int4 * interval '1 hour' and exists (select from now_leading)
+        where requested_at < (select since from awaited) and subsystem <> all (@unread::text[])
           and not exists (select from gaia.job_by_key(cancellation.subsystem, cancellation.key))
           and not exists (select from gaia.dead_letter_by_key(cancellation.subsystem, cancellation.key) where dropped_at is null)
         for update skip locked))
@@ -73,7 +89,7 @@ with now_leading as (
     delete from gaia.run_cancellation
     where hash = any (array(
         select hash from gaia.run_cancellation
-        where requested_at < now() - @hours::int4 * interval '1 hour' and exists (select from now_leading)
+        where requested_at < (select since from awaited) and cardinality(@unread::text[]) = 0
           and not exists (select from gaia.jobs_of_run(run_cancellation.run))
           and not exists (select from gaia.dead_letters_of_run(run_cancellation.run) where dropped_at is null)
         for update skip locked))

@@ -49,12 +49,12 @@ package final class StepStore: Sendable {
 
     private let store: FleetStore
     private let statement: Statement
-    private let outputBytesMax: Int
+    private let shared: SharedSettings
     private let merger = RequestMerger<Request, WrittenStep>()
 
     /// - Parameter statement: replaces `SQL.writeSteps`, to check the sender of each write too.
     package init(_ store: FleetStore, statement: Statement? = nil, shared: SharedSettings = SharedSettings()) {
-        (self.store, self.statement, outputBytesMax) = (store, statement ?? { $0.query }, shared.outputBytesMax)
+        (self.store, self.statement, self.shared) = (store, statement ?? { $0.query }, shared)
     }
 
     /// All steps of a job, by the UTF-8 of their names.
@@ -108,7 +108,7 @@ package final class StepStore: Sendable {
         async throws -> WrittenStep
     {
         if let flaw = StepLimit.flaw(inName: name) { return WrittenStep(answer: "invalid", result: flaw) }
-        let (limited, given) = write.limited(to: outputBytesMax, options)
+        let (limited, given) = write.limited(to: shared.outputBytesMax, options)
         do {
             return try await submit((claim, name, limited, given, sender, server))
         } catch let error as PostgresError where DatabaseFault.isData(error) {

@@ -15,7 +15,9 @@ create table gaia.queue (
     checked_until timestamptz,
     -- lost_at: when we last found a job that had lost its message. lost_jobs: how many we found, counted anew after an hour without any.
     lost_at timestamptz,
-    lost_jobs bigint not null default 0
+    lost_jobs bigint not null default 0,
+    -- When a worker last reported that it holds messages from this queue whose jobs it has not claimed.
+    held_at timestamptz
 );
 
 -- The leader's last measurement of each subsystem's queue, for autoscaling. An empty queue has no row. See `DemandSample`.

@@ -56,7 +56,7 @@ extension FleetConfiguration {
             return try added(context) + (policies.map { [$0] } ?? [])
         }
         configuration.settings = try settings(DispatcherSettings.self)
-        configuration.shared = shared
+        configuration.shared = shared(giving: [DispatcherSettings.self])
         return configuration
     }
 }

@@ -196,6 +196,7 @@ extension FleetConfiguration {
         return try await features.factories.filter { unserved[$0.name] == nil }.withSubsystems(self, metrics: metrics) {
             var configuration = try WorkerConfiguration(self, name: name)
             (configuration.schemas, configuration.unserved) = (features.schemas, unserved)
+            configuration.shared = shared(giving: features.on.flatMap(\.settings))
             return try await body(configuration, unserved[own] == nil ? [NoopParameters.definition] : [], $0)
         }
     }

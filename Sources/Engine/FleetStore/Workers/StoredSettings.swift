@@ -1,0 +1,39 @@
+import FleetModel
+import Logging
+import PostgresClient
+
+/// The ledger's part of `FleetWideSettings`.
+extension FleetStore {
+    /// Stores the fleet-wide settings that a starting process has, and reads the others.
+    ///
+    /// - Parameter name: that of the process.
+    package func join(_ shared: SharedSettings, as name: String, logger: Logger) async throws {
+        let given = shared.given
+        try await retryingLocks(for: shared.startWait) {
+            let store = SQL.settingsStore(name: name, keys: Array(given.keys), texts: Array(given.values))
+            let changed = given.isEmpty ? [] : try await pool.execute(store)
+            for row in try await readSettings(into: shared) {
+                if changed.contains(row.key) {
+                    logger.notice("\(row.key) is now '\(row.value)' for the whole fleet")
+                } else if given[row.key] == nil {
+                    logger.info("\(row.key) is '\(row.value)' for the whole fleet, as \(row.setBy) has set it")
+                }
+            }
+        }
+    }
+
+    /// Brings the fleet-wide settings of a process up to date.
+    package func refresh(_ shared: SharedSettings) async throws { _ = try await readSettings(into: shared) }
+
+    /// Keeps them up to date until the task is cancelled.
+    package func follow(_ shared: SharedSettings) async {
+        // `try?`: the last values stay during an outage, which the pool logs.
+        while (try? await Task.sleep(for: FleetWideSettings.interval)) != nil { try? await refresh(shared) }
+    }
+
+    private func readSettings(into shared: SharedSettings) async throws -> [SQL.SettingsReadRow] {
+        let rows = try await pool.execute(SQL.settingsRead())
+        shared.fleetWide.replace(with: Dictionary(uniqueKeysWithValues: rows.map { ($0.key, $0.value) }))
+        return rows
+    }
+}
