@@ -102,11 +102,11 @@ log:
 # How long finished jobs are kept. Until then a repeat with the same key runs nothing (docs/scaling.md).
 retention:
   # How long succeeded or cancelled jobs are kept.
-  succeeded_hours: 168
+  # succeeded_hours: 168
   # Discarded jobs.
-  discarded_hours: 720
+  # discarded_hours: 720
   # Payloads, outputs, steps and logs of jobs that cannot run again. At the latest they go with their job.
-  details_hours: 876000
+  # details_hours: 876000
   # Other times for some types or subsystems.
   # types: [mail.send.v1 details=10m succeeded=1d, api discarded=7d]
 
@@ -181,9 +181,9 @@ start:
 
 limits:
   # The largest payload of a job.
-  payload_bytes: 1048576
+  # payload_bytes: 1048576
   # The largest output of a job or a step.
-  output_bytes: 1048576
+  # output_bytes: 1048576
 
 dispatcher:
   # How long a worker may be without its advisory lock before its jobs go to others.
@@ -404,12 +404,12 @@ memory:
 # Data about learners. Use the same values for all workers and for gaia web.
 usability:
   # Whether the events of learners are kept for the view usability.events. Detection also works without them.
-  metrics: true
+  # metrics: true
   # Whether the fleet looks for learners who struggle. Without it, only a request for help raises an alert.
-  detection: true
+  # detection: true
   # Whether gaia web serves the teacher's pages.
   pages: true
   # Store nothing about a learner before 'gaia usability consent add'.
-  require_consent: false
+  # require_consent: false
   # How long events, alerts and ratings are kept.
-  retention_days: 90
+  # retention_days: 90

@@ -22,7 +22,6 @@ STATES = {"running", "started", "retrying", "waiting", "succeeded", "failed", "t
 STATES |= {"erased", "unstorable", "removed"}
 # An operation leaves the first two only for a moment. The others need a browser and HAProxy.
 ROWS_WITHOUT_OPERATION = """
-    insert into gaia.setting (key, value, set_by) values ('limits.output_bytes', '1048576', 'dispatcher');
     insert into gaia.decoding (name, worker) values (repeat('0', 128), 1);
     insert into gaia.pull_publication (id, subsystem, keys) values (gen_random_uuid(), 'shop', '{paid}');
     insert into gaia.browser_sign_in (name, origins, expires_at, content)

@@ -232,7 +232,8 @@ package struct PostgresConfiguration: Sendable {
             (SELECT count(set_config(name, value, \(isLocal))) FROM (VALUES \(required.joined(separator: ", "))) AS required (name, value)
                 WHERE current_setting(name, true) <> value)
             """
-        return (values.map { "set_config($$\($0)$$, \($1), \(isLocal))" }.sorted() + [corrections]).joined(separator: ", ")
+        return (values.map { "set_config($$\($0)$$, \($1), \(isLocal))" }.sorted() + [corrections]).joined(
+            separator: ", ")
     }
 
     /// How long a unit waits for any answer; nil for no limit.

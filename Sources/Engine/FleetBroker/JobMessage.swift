@@ -279,7 +279,9 @@ extension Job {
             correlationID: properties.correlationID,
             subject: try Self.text(JobHeader.subject, properties.headers),
             traceparent: delivery.traceparent,
-            deadline: try delivery.number(JobHeader.deadline, 1...JobDocument.delayMax.milliseconds).map { .milliseconds($0) },
+            deadline: try delivery.number(JobHeader.deadline, 1...JobDocument.delayMax.milliseconds).map {
+                .milliseconds($0)
+            },
             attemptsMax: try delivery.number(JobHeader.attemptsMax, 1...Int64(RetryPolicy.attemptsCeiling)).map {
                 Int($0)
             },

@@ -59,11 +59,14 @@ package struct DispatcherSettings: SettingGroup {
             "How long a worker may be without its advisory lock before its jobs go to others."),
         .number(
             "retention.succeeded_hours", \.retention.succeededHours, 1...Retention.hoursMax,
-            "How long succeeded or cancelled jobs are kept.").fleetWide,
-        .number("retention.discarded_hours", \.retention.discardedHours, 1...Retention.hoursMax, "Discarded jobs.").fleetWide,
+            "How long succeeded or cancelled jobs are kept."
+        ).fleetWide,
+        .number("retention.discarded_hours", \.retention.discardedHours, 1...Retention.hoursMax, "Discarded jobs.")
+            .fleetWide,
         .number(
             "retention.details_hours", \.retention.detailsHours, 1...Retention.hoursMax,
-            "Payloads, outputs, steps and logs of jobs that cannot run again. At the latest they go with their job.").fleetWide,
+            "Payloads, outputs, steps and logs of jobs that cannot run again. At the latest they go with their job."
+        ).fleetWide,
         .value(
             "retention.types", \.retention.rules, .list,
             example: "[mail.send.v1 details=10m succeeded=1d, api discarded=7d]",

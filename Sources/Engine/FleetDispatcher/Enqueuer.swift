@@ -79,7 +79,8 @@ package final class Enqueuer: Sendable {
     ///   - uncheckedAfter: if the ledger does not answer in this time, immediate jobs are published anyway, and a worker finds the
     ///     repeats among them. With nil, no job is published before the ledger has it.
     package init(
-        ledger: any LedgerReader, publisher: AMQPPublisher?, payloadBytesMax: @autoclosure @escaping @Sendable () -> Int, check: JobCheck, patience: Duration,
+        ledger: any LedgerReader, publisher: AMQPPublisher?,
+        payloadBytesMax: @autoclosure @escaping @Sendable () -> Int, check: JobCheck, patience: Duration,
         uncheckedAfter: Duration? = nil
     ) {
         (self.ledger, self.publisher, self.payloadBytesMax) = (ledger, publisher, payloadBytesMax)

@@ -40,7 +40,9 @@ actor QueueProgress {
     /// The queues that dispatchers read. Jobs collect there during an outage, so we must see each of them empty once after it.
     private var undrained = QueueProgress.ownQueues
     private var term: Int64?
-    private static let ownQueues: Set = [FleetBroker.enqueueQueue, FleetBroker.orderedQueue, FleetBroker.unroutableQueue]
+    private static let ownQueues: Set = [
+        FleetBroker.enqueueQueue, FleetBroker.orderedQueue, FleetBroker.unroutableQueue,
+    ]
 
     init(_ context: DutyContext) { self.context = context }
 
@@ -51,7 +53,9 @@ actor QueueProgress {
         readings = Dictionary(uniqueKeysWithValues: subsystems.map { ($0, readings[$0] ?? Reading()) })
         if isNeeded {
             do {
-                try await AMQPSession.withConnection(context.configuration.watchedAMQP) { try await self.read($0) }
+                try await AMQPSession.withConnection(context.configuration.watchedAMQP) { @Sendable in
+                    try await self.read($0)
+                }
             } catch let error as AMQPError {
                 undrained = Self.ownQueues
                 context.logger.warning("retention keeps old keys, because it cannot check the queues: \(error)")
@@ -102,7 +106,9 @@ actor QueueProgress {
             for queue in undrained {
                 let status = try await session.queueStatus(queue)
                 // One missing queue can keep gaia.unroutable full, and must not stop the retention of other subsystems.
-                if status?.messages ?? 0 == 0 || isLast && queue == FleetBroker.unroutableQueue { undrained.remove(queue) }
+                if status?.messages ?? 0 == 0 || isLast && queue == FleetBroker.unroutableQueue {
+                    undrained.remove(queue)
+                }
             }
             if undrained.isEmpty { break }
             if isLast { return false }

@@ -47,7 +47,9 @@ actor RetainDuty {
             ranges = rests
         } while !ranges.isEmpty && ContinuousClock.now < end
         try await store.retainRest(retention, term: term, lags: lags)
-        while try await store.retainSignals(retention, term: term, lags: lags) { try await Task.sleep(for: Self.stepPause) }
+        while try await store.retainSignals(retention, term: term, lags: lags) {
+            try await Task.sleep(for: Self.stepPause)
+        }
         while try await store.retainHistory(term: term) { try await Task.sleep(for: Self.stepPause) }
         if let failure { throw failure }
         guard ranges.isEmpty else { return Self.stepPause }

@@ -12,7 +12,9 @@ import Logging
 ///                 └──▶ no such subsystem ──▶ gaia.dead with the reason; a notice to reply_to and gaia.events
 /// ```
 ///
-/// If the ledger has the job, for example because it was delayed, it is discarded there. Otherwise it would stay queued forever.
+/// If the queue cannot be declared, the job comes back here, and so waits until somebody else has declared it.
+/// If the ledger has a job without a subsystem, for example because it was delayed, it is discarded there. Otherwise it would stay
+/// queued forever.
 struct UnroutableService: Sendable {
     let store: FleetStore
     let publisher: AMQPPublisher
@@ -21,8 +23,9 @@ struct UnroutableService: Sendable {
 
     /// The most messages at once.
     private static let prefetch: UInt16 = 100
-    /// How often a job is published again if its queue exists but does not receive it, such as when the binding is missing.
-    private static let triesMax: Int64 = 5
+    /// After a job has come back this often, each further try follows a pause.
+    private static let quickTries: Int64 = 5
+    private static let tryPause: Duration = .milliseconds(200)
     /// After this many refusals by the broker, about half a minute, a job's queue counts as full.
     private static let refusalsMax = 8
     /// How long to wait before a missing queue is declared, so that its workers notice the loss. RabbitMQ 3.10 tells the
@@ -84,11 +87,20 @@ struct UnroutableService: Sendable {
         // A marker has done its part if its queue is bound again. The leader publishes another.
         consumer.acknowledge(open.filter { QueueMarker($0) != nil }.map(\.tag))
         open.removeAll { QueueMarker($0) != nil }
+        if !canReturn {
+            // The leader finds out that these jobs have no message, and publishes them when their queue has room.
+            let isInLedger = { (delivery: AMQPDelivery) in delivery.properties.headers[JobHeader.stored] != nil }
+            let spare = Set(open.filter { isInLedger($0) && types.subsystems.contains(subsystemName($0)) }.map(\.tag))
+            consumer.acknowledge(Array(spare))
+            open.removeAll { spare.contains($0.tag) }
+        }
+        let isRepeated = open.allSatisfy { tries($0) > 0 }
+        if open.contains(where: { tries($0) == Self.quickTries }) { try await Task.sleep(for: Self.tryPause) }
         var moves: [(message: AMQPMessage, notices: [AMQPMessage])] = []
         var (dead, dropped): ([DeadJob?], [JobIdentity?]) = ([], [])
         for var delivery in open {
             var rejection = delivery.formatRejection ?? Rejection(.unroutable, reason(delivery, types))
-            if let again = again(delivery, withQueue) {
+            if canReturn, types.subsystems.contains(subsystemName(delivery)), let again = again(delivery, withQueue) {
                 moves.append((again, []))
             } else if let result = try await end(delivery, rejection, types) {
                 let properties = delivery.properties
@@ -130,9 +142,10 @@ struct UnroutableService: Sendable {
         consumer.acknowledge(moved)
         // Notices are sent once. A producer without a reply_to, or whose reply queue is gone, does not get one.
         _ = await publisher.publish(notices)
-        if !moved.isEmpty {
+        if !moved.isEmpty, !isRepeated {
             logger.notice(
-                "\(moved.count) jobs matched no queue; those that still have none are in \(FleetBroker.deadQueue)")
+                "\(moved.count) jobs matched no queue; they wait for it, and those without a subsystem are in \(FleetBroker.deadQueue)"
+            )
         }
         if let refusal { throw NotPublished(outcome: refusal, isRefusal: refusal.isRefusal(isOpen: publisher.isOpen)) }
     }
@@ -171,14 +184,19 @@ struct UnroutableService: Sendable {
         }
     }
 
-    /// The job to publish again; nil if it has no queue, or if it was published too often without reaching its queue.
+    /// How often the job has come back, but at most ``quickTries``.
+    private func tries(_ delivery: AMQPDelivery) -> Int64 {
+        guard case .int(let count)? = delivery.properties.headers[JobHeader.rerouted] else { return 0 }
+        return min(max(0, count), Self.quickTries)
+    }
+
+    /// The job to publish again. Jobs change places while they circle, so those with a group do not: `gaia.dead` keeps their order.
     private func again(_ delivery: AMQPDelivery, _ withQueue: Set<String>) -> AMQPMessage? {
-        var tries: Int64 = 0
-        if case .int(let count)? = delivery.properties.headers[JobHeader.rerouted] { tries = count }
-        guard 0..<Self.triesMax ~= tries, withQueue.contains(subsystemName(delivery)),
+        let canArrive = withQueue.contains(subsystemName(delivery)) && tries(delivery) < Self.quickTries
+        guard canArrive || !delivery.routingKey.hasPrefix(FleetBroker.orderedPrefix),
             var again = DeadLetter(delivery).original
         else { return nil }
-        again.properties.headers[JobHeader.rerouted] = .int(tries + 1)
+        again.properties.headers[JobHeader.rerouted] = .int(tries(delivery) + 1)
         return again
     }
 

@@ -117,8 +117,7 @@ final class JobAPI: WebPart {
             throw Problem.badRequest(
                 "the header \(name) works only over AMQP; use a member of the job, such as delay_ms")
         }
-        let text: String
-        do { text = try RawJSON(jobs: call.body).text } catch { throw Problem.badRequest(error.description) }
+        let text = try call.json(hasJobs: true).text
         if EnqueueRequest.matches(text[...].utf8) { return try await many(text, call) }
         let given: JobDocument
         do { given = try JobDocument(compact: text[...].utf8) } catch { throw EnqueueResult(error).problem }

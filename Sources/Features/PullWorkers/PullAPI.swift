@@ -152,7 +152,7 @@ final class PullAPI: WebPart {
     private func perform(_ verb: PullVerb, _ call: HTTPCall, _ credential: PullCredential) async throws -> Response {
         let id = try Self.worker(of: call)
         let body = try DocumentFields(
-            RawJSON(repairing: call.body, hasJobs: verb == "enqueue"), of: "the body of '\(verb)'", known: schemas.body(of: verb).memberNames)
+            RawJSON(repairing: call.body), of: "the body of '\(verb)'", known: schemas.body(of: verb).memberNames)
         let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
         let caller = PullCaller(credential, owner: WorkerEpoch(worker: id, epoch: epoch))
         switch verb {

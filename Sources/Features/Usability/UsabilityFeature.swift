@@ -17,7 +17,8 @@ package struct UsabilityFeature: Feature {
     package let subsystems = [
         SubsystemFactory(name: "usability") {
             UsabilitySubsystem(
-                try $0.settings.settings(UsabilitySettings.self), fleet: $0.settings.shared.fleetWide, metrics: $0.metrics, pool: $0.newPool())
+                try $0.settings.settings(UsabilitySettings.self), fleet: $0.settings.shared.fleetWide,
+                metrics: $0.metrics, pool: $0.newPool())
         }
     ]
     package let commands: [any ParsableCommand.Type] = [UsabilityCommand.self]

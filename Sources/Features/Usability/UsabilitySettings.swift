@@ -19,15 +19,19 @@ package struct UsabilitySettings: SettingGroup {
     package static let settings: [Setting<UsabilitySettings>] = [
         .flag(
             "usability.metrics", \.keepsMetrics,
-            "Whether the events of learners are kept for the view usability.events. Detection also works without them.").fleetWide,
+            "Whether the events of learners are kept for the view usability.events. Detection also works without them."
+        ).fleetWide,
         .flag(
             "usability.detection", \.detects,
-            "Whether the fleet looks for learners who struggle. Without it, only a request for help raises an alert.").fleetWide,
+            "Whether the fleet looks for learners who struggle. Without it, only a request for help raises an alert."
+        ).fleetWide,
         .flag("usability.pages", \.hasPages, "Whether gaia web serves the teacher's pages."),
         .flag(
             "usability.require_consent", \.requiresConsent,
-            "Store nothing about a learner before 'gaia usability consent add'.").fleetWide,
+            "Store nothing about a learner before 'gaia usability consent add'."
+        ).fleetWide,
         .number(
-            "usability.retention_days", \.retentionDays, 7...3_650, "How long events, alerts and ratings are kept.").fleetWide,
+            "usability.retention_days", \.retentionDays, 7...3_650, "How long events, alerts and ratings are kept."
+        ).fleetWide,
     ]
 }

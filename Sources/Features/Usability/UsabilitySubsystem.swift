@@ -32,7 +32,8 @@ package final class UsabilitySubsystem: Subsystem {
 
     /// - Parameter pool: is called for each job, so a worker without such jobs needs no connections.
     package init(
-        _ settings: UsabilitySettings, fleet: FleetWideSettings, metrics: any MetricsFactory, pool: @escaping @Sendable () -> PostgresPool
+        _ settings: UsabilitySettings, fleet: FleetWideSettings, metrics: any MetricsFactory,
+        pool: @escaping @Sendable () -> PostgresPool
     ) {
         (self.settings, self.fleet, self.pool) = (settings, fleet, pool)
         events = ["stored", "repeated", "withheld", "rejected"].reduce(into: [:]) {

@@ -184,7 +184,8 @@ package final class Rules {
         if lost > 0 {
             add(
                 .warning, "gaia.unroutable has \(Format.jobs(lost)) of subsystems without a queue.",
-                "start a dispatcher whose user can read this queue", command: "see gaia dead list",
+                "run gaia topology apply, and start a dispatcher whose user can read this queue",
+                command: "see gaia dead list",
                 link: .messages, fault: lost > thresholds.deadLettersMax ? .unroutableMany : nil,
                 place: "queue \(FleetBroker.unroutableQueue)", size: lost)
         }

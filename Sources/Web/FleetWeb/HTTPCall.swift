@@ -55,8 +55,8 @@ package final class HTTPCall: Sendable {
     }
 
     /// The body. If it is not JSON, the answer is 400.
-    package func json() throws(Problem) -> RawJSON {
-        do { return try RawJSON(body) } catch { throw .badRequest(error.description) }
+    package func json(hasJobs: Bool = false) throws(Problem) -> RawJSON {
+        do { return try hasJobs ? RawJSON(jobs: body) : RawJSON(body) } catch { throw .badRequest(error.description) }
     }
 
     package var caller: Caller {

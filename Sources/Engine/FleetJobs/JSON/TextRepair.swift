@@ -13,7 +13,7 @@ extension String {
 
 extension RawJSON {
     /// Reads a document whose strings can be damaged. Bytes that are not UTF-8 become U+FFFD, and control characters are escaped.
-    package init(repairing bytes: [UInt8], hasJobs: Bool = false) throws(InvalidJSON) {
+    package init(repairing bytes: [UInt8]) throws(InvalidJSON) {
         var repaired: [UInt8] = []
         repaired.reserveCapacity(bytes.count)
         var (isInString, isEscaped) = (false, false)
@@ -27,7 +27,7 @@ extension RawJSON {
             if byte == UInt8(ascii: "\""), !isEscaped { isInString.toggle() }
             isEscaped = !isEscaped && byte == UInt8(ascii: "\\")
         }
-        if hasJobs { try self.init(jobs: repaired) } else { try self.init(repaired) }
+        try self.init(repaired)
     }
 }
 

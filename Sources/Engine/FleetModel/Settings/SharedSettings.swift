@@ -28,7 +28,8 @@ package struct SharedSettings: SettingGroup {
             "start.wait_ms", \.startWait, 0...3_600_000,
             "How long a process waits for the broker and the database when it starts. Then it exits with status 69."),
         .number("limits.payload_bytes", \.payloadBytesMax, 1...16_777_216, "The largest payload of a job.").fleetWide,
-        .number("limits.output_bytes", \.outputBytesMax, 1...16_777_216, "The largest output of a job or a step.").fleetWide,
+        .number("limits.output_bytes", \.outputBytesMax, 1...16_777_216, "The largest output of a job or a step.")
+            .fleetWide,
     ]
 }
 

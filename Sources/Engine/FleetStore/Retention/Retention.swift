@@ -103,10 +103,11 @@ extension FleetStore {
     /// Whether retention would delete something for which a message can still be in a queue.
     package func needsQueueLags(_ ranges: [RetentionRange], _ retention: Retention) async throws -> Bool {
         let row = try await pool.execute(SQL.retainAwaited(hours: retention.otherHours))
-        return row.isDue || ranges.contains { range in
-            let age = row.now.microsecondsSinceUnixEpoch - range.start.microsecondsSinceUnixEpoch
-            return .microseconds(age) > retention.keyTime(of: range)
-        }
+        return row.isDue
+            || ranges.contains { range in
+                let age = row.now.microsecondsSinceUnixEpoch - range.start.microsecondsSinceUnixEpoch
+                return .microseconds(age) > retention.keyTime(of: range)
+            }
     }
 
     package func retentionRanges() async throws -> [RetentionRange] {
@@ -135,14 +136,18 @@ extension FleetStore {
 
     /// Deletes old workers, waiters, requests to cancel, notes of dead letters, limits' buckets, and the records of what operators did.
     package func retainRest(_ retention: Retention, term: Int64, lags: QueueLags = QueueLags()) async throws {
-        try await pool.execute(SQL.retainRest(term: term, hours: retention.otherHours, lag: lags.longest, unread: Array(lags.unread)))
+        try await pool.execute(
+            SQL.retainRest(term: term, hours: retention.otherHours, lag: lags.longest, unread: Array(lags.unread)))
     }
 
     /// Deletes some old signals whose job has not come.
     ///
     /// - Returns: whether more can be left.
-    package func retainSignals(_ retention: Retention, term: Int64, lags: QueueLags = QueueLags(), atMost limit: Int = 5_000) async throws -> Bool {
-        let query = SQL.retainSignals(hours: retention.otherHours, lag: lags.longest, unread: Array(lags.unread), term: term, atMost: limit)
+    package func retainSignals(
+        _ retention: Retention, term: Int64, lags: QueueLags = QueueLags(), atMost limit: Int = 5_000
+    ) async throws -> Bool {
+        let query = SQL.retainSignals(
+            hours: retention.otherHours, lag: lags.longest, unread: Array(lags.unread), term: term, atMost: limit)
         return try await pool.execute(query) == limit
     }
 }

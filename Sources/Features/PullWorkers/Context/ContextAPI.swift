@@ -61,7 +61,8 @@ final class ContextAPI: Sendable {
     func perform(_ verb: ContextVerb, worker: Int64, _ call: HTTPCall, _ credential: PullCredential) async throws
         -> Response
     {
-        let body = try call.fields(of: "the body of '\(verb.rawValue)'", known: verb.body.memberNames)
+        let body = try DocumentFields(
+            call.json(hasJobs: verb == .enqueue), of: "the body of '\(verb.rawValue)'", known: verb.body.memberNames)
         let epoch = try body.required("epoch") { try body.integer($0, 1...Int(Int32.max)) }
         let caller = PullCaller(credential, owner: WorkerEpoch(worker: worker, epoch: epoch))
         let claim = try body.claim()
