@@ -84,7 +84,7 @@ final class Dashboard: Sendable {
         }
         var jobs = page("/jobs", menu: "Jobs") { try await $0.jobsPage() }
         jobs.header =
-            "<form action='/jobs' role='search'><input id='find' name='key' aria-label='Find a job' placeholder='Find a job'></form>"
+            "<form action='/jobs' role='search'><input id='find' name='key' aria-label='Find a job' placeholder='Find a job: key, or start*'></form>"
         return [
             page("/", menu: "Overview") { await $0.overviewPage() },
             jobs,

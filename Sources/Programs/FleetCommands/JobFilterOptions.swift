@@ -2,11 +2,11 @@ import ArgumentParser
 
 /// The options that select jobs.
 struct JobFilterOptions: ParsableArguments {
-    @Option(help: "The start of the key.")
+    @Option(help: "The key. With a final *, all keys that start so.")
     var key: String?
-    @Option(help: "The start of the subject.")
+    @Option(help: "The subject. With a final *, all subjects that start so.")
     var subject: String?
-    @Flag(help: "--subject is the whole subject.")
+    @Flag(help: "A final * is part of the key or subject.")
     var exact = false
     @Option(help: "A job type or a subsystem.")
     var type: String?

@@ -111,7 +111,7 @@ struct BulkActionPageTests {
             #expect(try await admin.post("/bulk-count", "again=\(id)").status == 404)
 
             let blind = try await web.addToken("cy", "operate")
-            let second = try await send("POST", "", #"{"verb": "cancel", "filter": {"key": "k-"}}"#, blind)
+            let second = try await send("POST", "", #"{"verb": "cancel", "filter": {"key": "k-*"}}"#, blind)
             let other = try #require(second.json["id"]?.string, "\(second)")
             try await eventually("the count") { try await web.fleet.store.bulkAction(other)?.state == .ready }
             #expect(try await web.fleet.store.bulkAction(other)?.leftAlone == ["cancelled": 2])

@@ -23,7 +23,7 @@ struct SearchPageTests {
                     try await visitor.open("/jobs", showing: "Jobs")
                     return try await visitor.value("$('#total').textContent") == "90 jobs"
                 }
-                try await visitor.fill("subject", "acm")
+                try await visitor.fill("subject", "acm*")
                 try await visitor.click("Search")
                 try await visitor.sees("70 jobs", in: "#total")
                 try await visitor.sees("order-1.", in: "tbody tr:first-child")
@@ -49,7 +49,7 @@ struct SearchPageTests {
                 try await visitor.sees("order-20.", in: "tbody tr:first-child")
                 try await zone(visitor, web.fleet.store)
             }
-            let answer = try await web.get("/v1/jobs?subject=acme-&limit=1")
+            let answer = try await web.get("/v1/jobs?subject=acme-*&limit=1")
             #expect(answer.text.contains("order-61.") && answer.text.contains(#""total":10"#), "\(answer)")
             #expect(try await web.get("/v1/jobs?from=soon").isProblem(400, "an age"))
         }

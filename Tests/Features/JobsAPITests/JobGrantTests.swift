@@ -202,9 +202,9 @@ struct JobGrantTests {
                 #expect(try await !user("GET", path).text.contains("discarded"), "\(path)")
                 #expect(try await web.get(path).text.contains("secret"), "\(path)")
             }
-            #expect(try await viewer("GET", "/v1/jobs?subject=secret").json["jobs"] == .array([]))
-            #expect(try await user("GET", "/v1/jobs?subject=s").text.contains(#""total":0"#))
-            #expect(try await owner("GET", "/v1/jobs?subject=s").text.contains(#""total":1"#))
+            #expect(try await viewer("GET", "/v1/jobs?subject=secret*").json["jobs"] == .array([]))
+            #expect(try await user("GET", "/v1/jobs?subject=s*").text.contains(#""total":0"#))
+            #expect(try await owner("GET", "/v1/jobs?subject=s*").text.contains(#""total":1"#))
             let patched = try await viewer("POST", "/v1/jobs/test/k/retry", #"{"patch": {"text": "a"}}"#)
             #expect(patched.isProblem(403, "enqueue:test.work.v1"), "\(patched)")
             let retried = try await viewer("POST", "/v1/jobs/test/k/retry", "{}")

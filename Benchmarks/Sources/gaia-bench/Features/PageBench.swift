@@ -67,8 +67,9 @@ struct PageBench: Benchmark {
         let job = try await store.discardedJobs(.group(group), atMost: 1)[0].identity
         let bulk = try await store.addBulkAction(.retry, on: JobFilter(subject: "customer-42"), by: "bench")
         let searches = [
-            "key=abc", "state=discarded", "state=running", "key=a&subject=nobody", "subject=customer-",
-            "subject=customer-42", "subject=customer-42&exact=true", "subject=customer-4&state=discarded", "run=run-0",
+            "key=abc*", "state=discarded", "state=running", "key=a*&subject=nobody", "subject=customer-*",
+            "subject=customer-42*", "subject=customer-42&exact=true", "subject=customer-4*&state=discarded",
+            "run=run-0",
             "type=gaia.noop.v1&from=1h", "type=api", "state=cancelled&from=10d&until=2d", "cause=\(group)",
             "state=scheduled", "run=run-0&state=discarded",
         ]

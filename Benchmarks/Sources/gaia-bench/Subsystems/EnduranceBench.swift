@@ -92,7 +92,7 @@ struct EnduranceBench: Benchmark {
             try await Task.sleep(until: begin + .milliseconds(100 * number), clock: .continuous)
             switch number % 10 {
             case 0: try await web.send("GET", number % 100 == 0 ? "/v1/status?quick=true" : "/health")
-            case 1: try await web.send("GET", "/v1/jobs?key=endurance-\(number)&limit=5")
+            case 1: try await web.send("GET", "/v1/jobs?key=endurance-\(number)*&limit=5")
             case 2, 3:
                 try await web.send("POST", "/v1/events?topic=broadcast", Array("\(number)".utf8), expecting: [204])
             case 4:

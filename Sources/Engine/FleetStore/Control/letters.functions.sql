@@ -9,7 +9,7 @@ create or replace function gaia.letter_matches(letter gaia.dead_letter, filter j
 language sql stable as $$
     select (letter.type is not null and letter.dropped_at is null
         and filter ->> 'state' in ('', 'queued') and concat(filter ->> 'cause', filter ->> 'worker', filter ->> 'error') = ''
-        and starts_with(letter.key, filter ->> 'key')
+        and case when filter -> 'isWholeKey' = 'true' then letter.key = filter ->> 'key' else starts_with(letter.key, filter ->> 'key') end
         and filter ->> 'type' in ('', letter.type, letter.subsystem)
         and filter ->> 'run' in ('', letter.run)
         and coalesce(filter -> 'jobs' ? (letter.subsystem || '/' || letter.key), true)

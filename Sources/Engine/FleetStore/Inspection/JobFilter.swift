@@ -9,10 +9,12 @@ import Foundation
 
 /// Which jobs a search or a bulk action is about. A job must meet every condition. An empty text means "any".
 package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible {
-    /// The start of the key, and the start of the subject.
+    /// The key and the subject, or their starts.
     package var key, subject: String
     /// Whether ``subject`` is the whole subject.
     package var isExact: Bool
+    /// Whether ``key`` is the whole key. A stored filter can lack this member, and then means the start.
+    package var isWholeKey: Bool?
     /// A type or a subsystem; the whole name of a run; one of ``states``; the name of a ``DiscardedGroup``.
     package var type, run, state, cause: String
     /// The name of the worker that has claimed it last.
@@ -46,6 +48,8 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
     }
 
     /// Reads the fields with ``fieldNames``, and ignores others.
+    ///
+    /// A `key` or `subject` is the whole name. With a final `*` it is the start of one, unless `exact` is true.
     package init(fields: [String: String]) throws(InvalidJobFilter) {
         func text(_ name: String) -> String { fields[name] ?? "" }
         for name in Self.fieldNames where text(name).utf8.contains(0) || text(name).utf8.count > 1_000 {
@@ -58,10 +62,21 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
         guard text("state").isEmpty || Self.states.contains(text("state")) else {
             throw InvalidJobFilter("the state must be one of \(Self.states.joined(separator: ", "))")
         }
-        guard let isExact = text("exact").isEmpty ? false : Bool(text("exact")) else {
+        guard let isLiteral = text("exact").isEmpty ? false : Bool(text("exact")) else {
             throw InvalidJobFilter("'exact' must be true or false")
         }
-        if isExact, text("subject").isEmpty { throw InvalidJobFilter("an exact match needs a subject") }
+        if isLiteral, text("subject").isEmpty, text("key").isEmpty {
+            throw InvalidJobFilter("an exact match needs a subject or a key")
+        }
+        func name(_ field: String) throws(InvalidJobFilter) -> (text: String, isWhole: Bool) {
+            let given = text(field)
+            guard !isLiteral, given.utf8.last == UInt8(ascii: "*") else { return (given, !given.isEmpty) }
+            guard given.utf8.count > 1 else {
+                throw InvalidJobFilter("to match any \(field), leave '\(field)' out; for the \(field) '*', set 'exact'")
+            }
+            return (String(decoding: given.utf8.dropLast(), as: UTF8.self), false)
+        }
+        let (key, subject) = (try name("key"), try name("subject"))
         let cause = DiscardedGroup.name(in: text("cause")) ?? text("cause")
         guard cause.isEmpty || DiscardedGroup.name(in: cause, after: "") != nil else {
             throw InvalidJobFilter("'cause' must be the name of a cause, as the list of failures shows it")
@@ -69,15 +84,20 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
         let (from, until) = (try Self.time(text("from"), "from"), try Self.time(text("until"), "until"))
         if let from, let until, from >= until { throw InvalidJobFilter("'from' must be earlier than 'until'") }
         self.init(
-            key: text("key"), subject: text("subject"), isExact: isExact, type: text("type"), run: text("run"),
+            key: key.text, subject: subject.text, isExact: subject.isWhole, type: text("type"), run: text("run"),
             state: text("state"), cause: cause, from: from, until: until)
+        if key.isWhole { isWholeKey = true }
         (worker, error, payload) = (text("worker"), text("error"), text("payload"))
     }
 
     /// The conditions that are set, without ``access``.
     package var fields: [String: String] {
-        [
-            "key": key, "subject": subject, "exact": isExact ? "true" : "", "type": type, "run": run, "state": state,
+        let names = [(text: key, isWhole: isWholeKey == true), (text: subject, isWhole: isExact)]
+        let written = names.map { $0.isWhole || $0.text.isEmpty ? $0.text : $0.text + "*" }
+        let isLiteral = names.contains { $0.isWhole && $0.text.utf8.last == UInt8(ascii: "*") }
+        return [
+            "key": written[0], "subject": written[1], "exact": isLiteral ? "true" : "", "type": type, "run": run,
+            "state": state,
             "cause": cause, "worker": worker, "error": error, "payload": payload, "from": from.map(Self.text) ?? "",
             "until": until.map(Self.text) ?? "",
         ].filter { !$0.value.isEmpty }
@@ -98,7 +118,7 @@ package struct JobFilter: Codable, Sendable, Equatable, CustomStringConvertible 
         if fields.isEmpty, jobs == nil { return "all jobs" }
         var names: [String] = []
         if !subject.isEmpty { names.append("whose subject \(isExact ? "is" : "starts with") '\(subject)'") }
-        if !key.isEmpty { names.append("whose key starts with '\(key)'") }
+        if !key.isEmpty { names.append("whose key \(isWholeKey == true ? "is" : "starts with") '\(key)'") }
         if !error.isEmpty { names.append("whose errors contain '\(error)'") }
         if !payload.isEmpty { names.append("whose payload contains '\(payload)'") }
         let times = [from.map { "from \(Self.text($0))" }, until.map { "before \(Self.text($0))" }].compactMap(\.self)

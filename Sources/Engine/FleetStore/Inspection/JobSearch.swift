@@ -205,7 +205,8 @@ extension FleetStore {
 extension SearchPlan {
     fileprivate func query(for lookup: JobLookup) -> PostgresQuery<JobKeys?> {
         SQL.searchLookup(
-            keyStarts: keyStarts, jobs: filter.jobs ?? [], lookup: lookup.rawValue, run: filter.run,
+            isWholeKey: filter.isWholeKey == true, keyStarts: keyStarts, jobs: filter.jobs ?? [],
+            lookup: lookup.rawValue, run: filter.run,
             cause: filter.cause,
             firstSubject: subjects?.first, lastSubject: subjects?.last, type: filter.type, jobsMax: Self.listedJobsMax)
     }
@@ -223,7 +224,8 @@ extension SearchPlan {
             afterTime: PostgresTimestamp(microsecondsSinceUnixEpoch: position.time),
             afterHash: position.hash, endTime: PostgresTimestamp(microsecondsSinceUnixEpoch: scan.endTime),
             size: scan.batchSize, source: source.name, subjects: source.subjectNames, subsystems: listed.subsystems,
-            keys: listed.keys, key: filter.key, prefixedKey: prefixedKey, type: filter.type, run: filter.run,
+            keys: listed.keys, key: filter.key, prefixedKey: prefixedKey, isWholeKey: filter.isWholeKey == true,
+            type: filter.type, run: filter.run,
             jobs: filter.jobs, worker: filter.worker, subject: filter.subject, isExact: filter.isExact, states: states,
             wait: wait ?? "", seesAll: access.seesAll, error: filter.error, spellings: spellings,
             onlyDiscarded: onlyDiscarded, cause: filter.cause, concealed: access.concealed, readable: access.readable,

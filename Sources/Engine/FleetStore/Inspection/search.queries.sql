@@ -11,7 +11,7 @@ select set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan'
 -- The jobs that one `JobLookup` finds. No row if there are more than @jobs_max, or if the collation has no range for a key's prefix.
 -- We count first, because an index alone can often answer that.
 with key_range as materialized (
-    select start, gaia.end_of_keys(start) as last from unnest(@key_starts::text[]) start
+    select start, case when @is_whole_key::boolean then start else gaia.end_of_keys(start) end as last from unnest(@key_starts::text[]) start
 ), found as not materialized (
     select subsystem, key from unnest(@jobs::text[]) name, gaia.job_named(name) where @lookup::text = 'selected'
     union all
@@ -78,7 +78,8 @@ with batch as (
 ), tested as materialized (
     select created_at, hash, subsystem, key, type, state, attempt, waits_for, is_dropped,
         case when subject is not null and shows_subject then subject end as subject,
-        (@key::text = '' or starts_with(key, @key) or starts_with(key, @prefixed_key))
+        (@key::text = '' or key in (@key, @prefixed_key::text)
+            or not @is_whole_key::boolean and (starts_with(key, @key) or starts_with(key, @prefixed_key)))
         and (@type::text = '' or @type in (type, subsystem))
         and (@run::text = '' or run = @run)
         and (@jobs::text[] is null or subsystem || '/' || key = any (@jobs))

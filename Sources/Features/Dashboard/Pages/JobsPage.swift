@@ -13,7 +13,7 @@ extension DashboardPages {
         if self["type"].isEmpty, let job = JobIdentity(self["key"]), try await !store.states(of: [job]).isEmpty {
             (fields["key"], fields["type"]) = (job.key, job.subsystem)
         }
-        if self["subject"].isEmpty { fields["exact"] = nil }
+        if self["subject"].isEmpty, self["key"].isEmpty { fields["exact"] = nil }
         let (filter, cursor) = (try operations.filter(fields), fields["after"])
         let longTime = self["count"] == "all" ? min(settings.timeout / 2, Self.countTimeMax) : nil
         let (page, counts, countedTo) = try await operations.paging(after: cursor) {
@@ -98,12 +98,13 @@ extension DashboardPages {
         let names = Array((known.subsystems.sorted() + known.types.sorted()).prefix(Self.rowsMax))
         let cause: HTML = "<label>Cause<input name='cause' value='\(filter.cause)'></label>"
         let worker: HTML = "<label>Worker<input name='worker' value='\(filter.worker)'></label>"
+        let given = filter.fields
         return """
             <form class='filters' action='/jobs'>
-            <label>Subject<input name='subject' value='\(filter.subject)'></label>
-            <label>Subject matches<select name='exact'><option value=''>by its start</option>
-            <option value='true'\(if: filter.isExact, " selected")>exactly</option></select></label>
-            <label>Key starts with<input name='key' value='\(filter.key)'></label>
+            <label>Subject<input name='subject' value='\(given["subject"] ?? "")' placeholder='acme, or acme*'></label>
+            <label>Key<input name='key' value='\(given["key"] ?? "")' placeholder='order-17, or order-*'></label>
+            <label>A final * matches<select name='exact'><option value=''>any end</option>
+            <option value='true'\(if: given["exact"] != nil, " selected")>only a star</option></select></label>
             <label>Type or subsystem<input name='type' list='types' value='\(filter.type)'></label>
             <label>Run<input name='run' value='\(filter.run)'></label>
             <label>Error contains<input name='error' value='\(filter.error)'></label>

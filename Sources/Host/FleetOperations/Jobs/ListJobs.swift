@@ -29,10 +29,11 @@ package struct ListJobs: FleetOperation {
         .get, "/v1/jobs", needs: .scoped("read", "view"), .jobs,
         "List the jobs in the ledger. The newest come first. A page can be short or empty although more follow. Without the grant `view`, you find only the jobs that you can read. Jobs that are still only in a queue are not found.",
         members: [
-            "key": .text("The start of the key."), "type": .text("A type or a subsystem."),
-            "subject": .text("The start of the subject."), "run": .text("The whole name of a run."),
+            "key": .text("The key. With a final `*`, all keys that start so."), "type": .text("A type or a subsystem."),
+            "subject": .text("The subject. With a final `*`, all subjects that start so."),
+            "run": .text("The whole name of a run."),
             "state": .choice(JobState.allCases.map(\.rawValue) + JSONSchema.waits, "The state."),
-            "exact": .boolean("Whether `subject` is the whole subject."),
+            "exact": .boolean("Whether a final `*` is part of the key or subject."),
             "cause": .string(
                 "A group of discarded jobs, from `GET /v1/failures`.", pattern: "^((d-)?[0-9a-f]{12}(-[0-9a-f]{8})?)?$"),
             "worker": .text("The name of the worker that has claimed the job last."),
