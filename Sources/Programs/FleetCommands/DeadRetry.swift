@@ -20,8 +20,20 @@ extension DeadCommand.Retry {
             throw ProcessFailure(.usage, "a group of jobs always runs in waves of 1, 5, 25 … jobs; remove --canary")
         }
         let counted = try await loaded.count("retry", cause: cause, patch: patch)
-        guard try options.consent.allows(["\(counted.title)."] + counted.findings + [counted.effect]) else { return }
+        let example = try await differences(in: cause, patch: patch, loaded)
+        let plan: [String] = ["\(counted.title)."] + counted.findings + example + [counted.effect]
+        guard try options.consent.allows(plan) else { return }
         Terminal.print("\(Format.jobs(try await loaded.complete(counted, patience: within).changed)) retried")
+    }
+
+    /// What a patch changes in one job of a cause.
+    private func differences(in cause: String, patch: RawJSON?, _ loaded: FleetConfiguration) async throws -> [String] {
+        guard let patch, let first = try await loaded.perform(ListJobs(["cause": cause], limit: 1)).jobs.first else {
+            return []
+        }
+        let job = JobIdentity(subsystem: first.subsystem, key: first.key)
+        let differences = try await loaded.perform(PlanJobRetry(job, patch: patch)).differences
+        return differences.isEmpty ? [] : ["For example, in \(job):"] + differences.map { "  \($0)" }
     }
 
     func retryMessages(_ loaded: FleetConfiguration) async throws {

@@ -27,7 +27,7 @@ struct RetryConsent: ParsableArguments {
 struct JobRetryOptions: ParsableArguments {
     @Option(help: "A new payload, as JSON.")
     var payload: String?
-    @Option(help: "A JSON object; its members replace those of the payload.")
+    @Option(help: "A JSON Merge Patch for the payload: objects are merged, and null removes a member.")
     var patch: String?
     @Option(
         name: .customLong("repeat"),

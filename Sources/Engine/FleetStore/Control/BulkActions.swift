@@ -56,7 +56,7 @@ extension FleetStore {
     /// Unless its jobs are selected, a cancel first waits until the leader has read the broker's queues. So does a run of delayed jobs.
     ///
     /// - Parameters:
-    ///   - patch: for a retry; its members replace those of each payload.
+    ///   - patch: for a retry; a JSON Merge Patch for each payload.
     ///   - sender: whose grants apply to the patched jobs. Without one, they keep their senders.
     /// - Returns: its id.
     package func addBulkAction(

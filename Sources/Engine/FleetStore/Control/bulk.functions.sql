@@ -9,17 +9,27 @@
 -- Counting stores the matches in gaia.bulk_job. The leader deletes each row in the transaction that acts on its job. So an action
 -- reaches only the jobs that it has counted, and each at most once. `BulkProgress` decides when the next batch starts, and its size.
 
--- Merges a patch into a payload: {"a":1,"b":2} with the patch {"b":3} gives {"a":1,"b":3}. We format the result as `RawJSON` does.
+-- Applies a JSON Merge Patch (RFC 7396). `target` can be null. We format the result as `RawJSON` does.
+create or replace function gaia.merge_patch(target json, patch json) returns text
+language plpgsql immutable as $$
+begin
+    if json_typeof(patch) <> 'object' then
+        return patch::text;
+    end if;
+    return (
+        select '{' || coalesce(string_agg(
+            to_json(key) || ':' || case when change.value is null then own.value::text else gaia.merge_patch(own.value, change.value) end,
+            ',' order by key collate "C"), '') || '}'
+        from json_each(case when json_typeof(target) = 'object' then target end) own full join json_each(patch) change using (key)
+        where json_typeof(change.value) is distinct from 'null');
+end $$;
+
+-- Merges a patch into a payload: {"a":{"b":1,"c":2}} with the patch {"a":{"c":3}} gives {"a":{"b":1,"c":3}}.
 -- Returns null if there is no patch, or if PostgreSQL cannot read the payload or the patch.
 create or replace function gaia.patched(payload text, patch text) returns text
 language plpgsql immutable strict as $$
 begin
-    return (
-        select '{' || coalesce(string_agg(to_json(key) || ':' || value::text, ',' order by key collate "C"), '') || '}'
-        from (
-            select * from json_each(payload::json) where key <> all (array(select json_object_keys(patch::json)))
-            union all
-            select * from json_each(patch::json)) members);
+    return gaia.merge_patch(payload::json, patch::json);
 exception when data_exception or program_limit_exceeded then
     return null;
 end $$;

@@ -193,7 +193,7 @@ extension DashboardPages {
             if let whole = HTML.indented(record.payload) {
                 "<label>New payload<textarea name='payload' rows='8' spellcheck='false' required>\(whole)</textarea></label>"
             } else {
-                "<label>Members to replace, as a JSON object<textarea name='patch' rows='4' required></textarea></label>"
+                "<label>Members to change, as a JSON object; null removes one<textarea name='patch' rows='4' required></textarea></label>"
             }
         let inputs: HTML = "\(input)\(repeatField(of: record, isRequired: false))"
         let form = button("Retry with this change", "retry", version(record), isPrimary: true, inputs: inputs)

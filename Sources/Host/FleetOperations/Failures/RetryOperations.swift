@@ -19,6 +19,8 @@ package struct RetryPlan: Codable, Sendable {
 
     package let lines: [Line]
     package fileprivate(set) var notes: [String] = []
+    /// How the payload changes. Nil in the answer to a retry, which is stored.
+    package fileprivate(set) var changes: [PayloadChange]?
     /// Why the retry is not possible now.
     package fileprivate(set) var refusal: String?
     package let needsConfirmation: Bool
@@ -31,7 +33,18 @@ package struct RetryPlan: Codable, Sendable {
         needsConfirmation = lines.repeatsEffects
     }
 
-    package var sentences: [String] { lines.map(\.text) + notes }
+    package var sentences: [String] { lines.map(\.text) + differences + notes }
+
+    /// The first ``changes``, as sentences.
+    package var differences: [String] {
+        guard let changes else { return [] }
+        if changes.isEmpty { return ["The payload stays the same."] }
+        let rest = changes.count - Self.differencesMax
+        return changes.prefix(Self.differencesMax).map(\.sentence)
+            + (rest > 0 ? ["Changes \(Format.count(rest)) more values of the payload."] : [])
+    }
+
+    private static let differencesMax = 50
 
     fileprivate func requireConfirmation(_ confirm: Bool?) throws {
         guard needsConfirmation, confirm != true else { return }
@@ -114,6 +127,9 @@ extension JSONSchema {
         RetryPlan.self,
         [
             "lines.examples": "The first names. Empty in the answer to a retry, and without the grant `view`.",
+            "changes": "How the payload changes. Absent in the answer to a retry.",
+            "changes.path": "A JSON Pointer.", "changes.before": "The start of the JSON text. Absent for a new member.",
+            "changes.after": "The start of the JSON text. Absent for a removed member.",
             "lines.of": .choice(["job", "step"]), "refusal": "Why the retry is not possible now.",
             "needs_confirmation": "Whether the retry needs `confirm`.", "token": "The `token` of the job's record.",
         ]
@@ -144,7 +160,8 @@ extension OperationContext {
 package struct PlanJobRetry: FleetOperation {
     fileprivate static let members: APIMembers = [
         "payload": .object("A new payload."),
-        "patch": .object("Instead of `payload`: members that replace those of the payload."),
+        "patch": .object(
+            "Instead of `payload`: a JSON Merge Patch (RFC 7396). Objects are merged, and null removes a member."),
         "repeat": .array(
             of: .string(length: 1...205, pattern: #"^[^\u0000-\u001f\u007f/]+$"#),
             "Steps that run again, each with a new idempotency key unless its effect is unknown. If a name does not fit, the answer is 409.",
@@ -162,7 +179,7 @@ package struct PlanJobRetry: FleetOperation {
     let token: Int64?
 
     /// - Parameters:
-    ///   - patch: its members replace those of the payload.
+    ///   - patch: a JSON Merge Patch for the payload.
     ///   - token: the job's fencing token. If the job has run since, nothing happens.
     package init(
         _ job: JobIdentity, payload: RawJSON? = nil, patch: RawJSON? = nil, repeating steps: [String] = [],
@@ -173,7 +190,13 @@ package struct PlanJobRetry: FleetOperation {
     }
 
     package func run(in context: OperationContext) async throws -> RetryPlan {
-        try await prepare(in: context, showsNames: context.seesAllNames).plan
+        let (record, changed, prepared) = try await prepare(in: context, showsNames: context.seesAllNames)
+        var plan = prepared
+        // Only a caller who can read the payload can change it.
+        if let changed, plan.refusal == nil {
+            plan.changes = PayloadChange.between(RawJSON(unchecked: record.payload), RawJSON(unchecked: changed))
+        }
+        return plan
     }
 
     fileprivate func prepare(in context: OperationContext, showsNames: Bool) async throws
@@ -216,7 +239,7 @@ package struct PlanJobRetry: FleetOperation {
         try context.require(.whole, of: record)
         try context.settings.features.refuseInternal(type)
         let json: RawJSON
-        do { json = try payload.map { try RawJSON($0.text) } ?? RawJSON(record.payload).setting(given) } catch {
+        do { json = try RawJSON((payload ?? RawJSON(given.text).merged(into: RawJSON(record.payload))).text) } catch {
             throw Problem(.unprocessableContent, "the payload cannot be changed: \(error)")
         }
         let bytesMax = context.settings.shared.payloadBytesMax

@@ -168,7 +168,7 @@ package struct CountBulkAction: FleetOperation {
         members: [
             "verb": .cases(of: BulkAction.Verb.self), "all": "Whether to cancel clean-up jobs too.",
             "action": .string("For `take-back`: the id of the cancel. Leave out `filter`.", length: 1...100),
-            "patch": .object("For a retry with `cause` as its filter: members that replace those of each payload."),
+            "patch": .object("For a retry with `cause` as its filter: a JSON Merge Patch (RFC 7396) for each payload."),
             "filter": .object(
                 "The parameters of `GET /v1/jobs`.",
                 optional: [

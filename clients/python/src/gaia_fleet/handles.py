@@ -124,7 +124,7 @@ class Handle(Generic[R]):
     ) -> dict[str, Any]:
         """Runs a discarded, cancelled or indeterminate job again, and returns its state and the plan.
 
-        `payload` has all arguments by name, and `patch` those that change.
+        `payload` has all arguments by name, and `patch` those that change. Its dicts are merged, and None removes a member.
         Succeeded steps run again only if `repeat` names them. Raises FleetError if it repeats something without `confirm`.
         """
         body = {
