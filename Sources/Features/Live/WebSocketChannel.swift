@@ -96,9 +96,12 @@ struct WebSocketChannel: ServerChildChannel {
             // A browser sends its cookies also when the script of another site connects.
             let (host, origin) = (head.headers.first(name: "host") ?? "", head.headers["origin"])
             let isPage = token == nil && headers.isEmpty && [["http://\(host)"], ["https://\(host)"]].contains(origin)
+            let all = HTTPFields(
+                head.headers.compactMap { name, value in HTTPField.Name(name).map { HTTPField(name: $0, value: value) }
+                })
             let caller =
                 isPage
-                ? try await SessionCookie(head.headers["cookie"], host: host).caller(hub.authenticator)
+                ? try await SessionCookie(all, host: host, site: hub.configuration.site).caller(hub.authenticator)
                 : try await hub.authenticator.caller(headers, queryToken: token, from: channel.remoteAddress?.ipAddress)
             let grant = hub.grant(of: caller, isPage: isPage)
             if grant.topics.isEmpty { try caller.require(.scoped("topic", "publish")) }

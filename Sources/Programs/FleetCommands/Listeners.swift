@@ -23,6 +23,7 @@ extension FleetConfiguration {
         configuration.settings = settings
         configuration.shared = shared(giving: features.on.flatMap(\.settings))
         configuration.jwt = try jwt()
+        configuration.site = try siteURL()
         configuration.grants = features.grants
         configuration.schemas = features.schemas
         configuration.jobCheck = features.jobCheck

@@ -62,7 +62,7 @@ final class SignIn: Sendable {
         }
         let value = try await request.authenticator.beginSession(
             of: caller, token: token, lifetime: settings.session, platform: request.platform)
-        return request.cookie.header(value, for: settings.session, isSecure: request.isSecure)
+        return request.cookie.header(value, for: settings.session)
     }
 
     func begin(_ code: SignInCode, _ request: PageRequest) async throws -> String {
@@ -70,17 +70,17 @@ final class SignIn: Sendable {
         let session = try await request.authenticator.beginSession(
             code: code, lifetime: lifetime, platform: request.platform, from: "\(request.address), at /sign-in")
         guard let session else { throw try await delayed(Self.wrongCode, request) }
-        return request.cookie.header(session, for: lifetime, isSecure: request.isSecure)
+        return request.cookie.header(session, for: lifetime)
     }
 
     func end(_ request: PageRequest) async throws -> String {
         if let secret = request.cookie.secret { try await request.authenticator.endSession(secret) }
-        return request.cookie.header("", for: .zero, isSecure: request.isSecure)
+        return request.cookie.header("", for: .zero)
     }
 
     /// Sends the browser to the identity provider, or signs it in when it comes back. Between both, a cookie has `SECRET.NEXT_PAGE`.
     func answer(_ request: PageRequest, with provider: OpenIDProvider, _ site: Site) async throws -> PageResponse {
-        let cookie = SessionCookie(request.cookies, host: request.host, prefix: "gaia-oidc")
+        let cookie = request.cookie(prefix: "gaia-oidc")
         let isSecure = provider.site.hasPrefix("https://")
         let account: String
         do {
@@ -142,11 +142,6 @@ final class SignIn: Sendable {
 }
 
 extension PageRequest {
-    var cookie: SessionCookie { SessionCookie(cookies, host: host) }
-
-    /// For a POST request: whether the browser uses HTTPS, to a proxy.
-    fileprivate var isSecure: Bool { origin?.hasPrefix("https://") == true }
-
     /// Helps to find a lost device in a list. Most iPads call themselves a Macintosh.
     fileprivate var platform: String {
         let words = ["iPad", "iPhone", "Android", "CrOS", "Macintosh", "Windows", "Linux"]

@@ -15,6 +15,8 @@ package struct HTTPConfiguration: ProcessConfiguration {
     package var settings = HTTPSettings()
     package var shared = SharedSettings()
     package var jwt = JWTSettings()
+    /// The setting `pages.url`.
+    package var site: String?
     package var grants = GrantKinds()
     /// The job types that it stores in the ledger, and what it needs in the broker, before it listens.
     package var jobTypes: [JobDefinition] = []

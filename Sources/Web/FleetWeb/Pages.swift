@@ -22,14 +22,14 @@ package struct PageRequest: Sendable {
     package let isPost: Bool
     package let path: String
     package let query: [String: String]
-    /// The values of the headers `Cookie` and `Host`.
-    package let cookies: [String]
-    package let host: String?
+    fileprivate let headers: HTTPFields
+    /// The header `Host`, and the setting `pages.url`.
+    fileprivate let host, site: String?
     /// The client's, for the log.
     package let address: String
     package let authenticator: Authenticator
-    /// The headers `Origin`, which only a POST request has, and `User-Agent`.
-    package let origin, agent: String?
+    /// The header `User-Agent`.
+    package let agent: String?
     /// Whether it comes from a link or a form on one of our pages. Other sites cannot fake that, not even with a redirect.
     package let isFromOwnPage: Bool
     /// Our script sends one with each form.
@@ -37,6 +37,12 @@ package struct PageRequest: Sendable {
     /// What ``Pages/caller(of:)`` has returned or thrown.
     package fileprivate(set) var caller: Result<Caller?, Problem> = .success(nil)
     fileprivate let channel: any Channel
+
+    package var cookie: SessionCookie { cookie(prefix: "gaia") }
+
+    package func cookie(prefix: String) -> SessionCookie {
+        SessionCookie(headers, host: host, site: site, prefix: prefix)
+    }
 
     /// Holds the answer back. It ends early if the connection is closed, so the connections bound how many wait.
     package func delay(seconds: Int) async throws {
@@ -75,7 +81,7 @@ extension Pages {
     /// - Throws: ``Problem`` for requests that no page of ours would send.
     func respond(
         to request: Request, _ target: RequestTarget, on channel: any Channel, _ authenticator: Authenticator,
-        _ bounds: RequestBounds
+        _ bounds: RequestBounds, site: String?
     ) async throws -> Response {
         guard [.get, .head, .post].contains(request.method) else {
             var problem = Problem(.methodNotAllowed, "pages support only GET, HEAD and POST")
@@ -94,9 +100,9 @@ extension Pages {
         }
         var head = PageRequest(
             isPost: request.method == .post, path: target.path, query: try storable(target.query),
-            cookies: request.headers[values: .cookie], host: request.head.authority,
+            headers: request.headers, host: request.head.authority, site: site,
             address: (channel.remoteAddress?.ipAddress ?? "an unknown address") + (client.map { " for \($0)" } ?? ""),
-            authenticator: authenticator, origin: request.headers[.origin], agent: request.headers[.userAgent],
+            authenticator: authenticator, agent: request.headers[.userAgent],
             isFromOwnPage: request.isSameOrigin, id: try request.headers.requestID(), channel: channel)
         do throws(Problem) { head.caller = .success(try await caller(of: head)) } catch {
             head.caller = .failure(error)

@@ -92,7 +92,8 @@ final class Responder: HTTPResponder {
                 span.operationName = "\(request.method.rawValue) \(target.path)"
                 labels.route = target.path
                 let page = try await explaining(request) {
-                    try await pages.respond(to: request, target, on: context.channel, authenticator, bounds)
+                    try await pages.respond(
+                        to: request, target, on: context.channel, authenticator, bounds, site: configuration.site)
                 }
                 return finished(page)
             }
@@ -135,7 +136,7 @@ final class Responder: HTTPResponder {
         guard match.needs != .anyone else { return nil }
         let queryToken = match.group.acceptsTokenInQuery ? try target.get().query["access_token"] : nil
         let caller =
-            if match.group.acceptsSession, let cookie = request.sessionInPlaceOfToken {
+            if match.group.acceptsSession, let cookie = request.sessionInPlaceOfToken(site: configuration.site) {
                 try await cookie.caller(authenticator)
             } else {
                 try await authenticator.caller(
@@ -223,9 +224,9 @@ final class Responder: HTTPResponder {
 
 extension Request {
     /// Another site can make a browser send its cookie. So it counts only for requests that change nothing.
-    fileprivate var sessionInPlaceOfToken: SessionCookie? {
+    fileprivate func sessionInPlaceOfToken(site: String?) -> SessionCookie? {
         guard [.get, .head].contains(method), !headers.contains(.authorization) else { return nil }
-        let cookie = SessionCookie(headers[values: .cookie], host: head.authority)
+        let cookie = SessionCookie(headers, host: head.authority, site: site)
         return cookie.secret == nil ? nil : cookie
     }
 

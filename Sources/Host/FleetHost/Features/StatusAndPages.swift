@@ -25,6 +25,9 @@ extension FleetConfiguration {
             topology: features.addedTopology, offSubsystems: features.offSubsystems, workerNeeds: features.workerNeeds)
     }
 
+    /// The setting `pages.url`.
+    package func siteURL() throws -> String? { try settings(PageSettings.self).url }
+
     /// The pages of all features that are on.
     package func site(_ http: HTTPConfiguration, beside webParts: [any WebPart] = []) throws -> Site {
         let pages = try settings(PageSettings.self)
