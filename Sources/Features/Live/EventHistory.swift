@@ -28,6 +28,8 @@ final class EventHistory: Sendable {
         /// By connection. Each has at most one.
         var requests: [Int: Request] = [:]
         var resets = 0
+        /// See ``StreamOrigin``.
+        var base: Int64 = 0
     }
 
     private static let pageEventsMax: Int64 = 2_000, pageBytesMax = 2 << 20, pagesMax = 4
@@ -63,7 +65,7 @@ final class EventHistory: Sendable {
     }
 
     /// Forgets all events, because the stream has begun again.
-    func reset() { state.withLock { $0 = State(requests: $0.requests, resets: $0.resets + 1) } }
+    func reset(base: Int64) { state.withLock { $0 = State(requests: $0.requests, resets: $0.resets + 1, base: base) } }
 
     /// Nil if the event at this offset is not in memory.
     func recent(from offset: Int64, atMost limit: Int) -> ArraySlice<LiveEvent>? {
@@ -136,16 +138,19 @@ final class EventHistory: Sendable {
 
     private func readPage(at offset: Int64) async throws -> [LiveEvent] {
         guard let newest, offset <= newest else { return [] }
-        let crashes = Atomic(0), isUnreadable = AsyncSignal()
+        let crashes = Atomic(0), isUnreadable = AsyncSignal(), base = state.withLock(\.base)
         let consumer = AMQPConsumer(
-            configuration: amqp, subscriptions: [LiveStream.subscription(from: .int(max(0, offset - Self.lead)))],
+            configuration: amqp,
+            subscriptions: [LiveStream.subscription(from: .int(max(0, offset - base - Self.lead)))],
             logger: logger
         ) { event in
             guard case .disconnected(let error) = event, case .closedByBroker(code: 541) = error.kind else { return }
             if crashes.add(1, ordering: .relaxed).newValue == Self.crashesMax { isUnreadable.notify() }
         }
         return try await withThrowingTaskGroup(of: [LiveEvent].self) { group in
-            group.addTask { await Self.collect(consumer, offset...min(newest, offset + Self.pageEventsMax)) }
+            group.addTask {
+                await Self.collect(consumer, offset...min(newest, offset + Self.pageEventsMax), base: base)
+            }
             group.addTask {
                 try await consumer.run()
                 return []
@@ -164,10 +169,12 @@ final class EventHistory: Sendable {
         let description = "the broker did not deliver them within \(pageTimeout)"
     }
 
-    private static func collect(_ consumer: AMQPConsumer, _ wanted: ClosedRange<Int64>) async -> [LiveEvent] {
+    private static func collect(_ consumer: AMQPConsumer, _ wanted: ClosedRange<Int64>, base: Int64) async
+        -> [LiveEvent]
+    {
         var (page, bytes) = ([LiveEvent](), 0)
         for await batch in consumer.deliveries {
-            for event in batch.lazy.compactMap(LiveEvent.init) {
+            for event in batch.lazy.compactMap({ LiveEvent($0, base: base) }) {
                 let last = page.last?.offset ?? -1
                 // After a reconnect, the broker begins again.
                 if event.offset <= last { continue }

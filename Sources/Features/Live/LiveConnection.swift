@@ -179,7 +179,12 @@ final class LiveConnection: ChannelInboundHandler {
             shard.add(self, under: request.pattern.prefix)
             tell("subscribed", subscription)
             if after > head { tell("gap", subscription) }
-            if after < head { fallBack(to: after + 1) }
+            if after < shard.start, !isClosed {
+                let moved = Subscription(pattern: request.pattern, last: shard.start)
+                subscriptions[subscriptions.count - 1] = moved
+                if after != -1 { tell("gap", moved) }
+            }
+            if after < head { fallBack(to: max(after, shard.start) + 1) }
         }
     }
 
@@ -187,7 +192,7 @@ final class LiveConnection: ChannelInboundHandler {
     func startOver() {
         resets += 1
         cursor = nil
-        for index in subscriptions.indices { subscriptions[index].last = -1 }
+        for index in subscriptions.indices { subscriptions[index].last = shard.start }
         for subscription in subscriptions { tell("gap", subscription) }
     }
 

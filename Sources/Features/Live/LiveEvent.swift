@@ -27,8 +27,10 @@ struct LiveEvent: Sendable {
     static let userHeader = "gaia-user"
 
     /// Nil if the delivery is not from a stream.
-    init?(_ delivery: AMQPDelivery) {
-        guard case .int(let offset)? = delivery.properties.headers["x-stream-offset"] else { return nil }
+    ///
+    /// - Parameter base: see ``StreamOrigin``.
+    init?(_ delivery: AMQPDelivery, base: Int64) {
+        guard let offset = delivery.streamOffset.map({ base + $0 }) else { return nil }
         self.offset = offset
         topic = delivery.routingKey == Self.markerTopic ? nil : TopicPattern.words(of: delivery.routingKey)
         let rejection = delivery.formatRejection

@@ -9,6 +9,7 @@ import FleetWeb
 /// Events for browsers and apps, over WebSockets and server-sent events.
 package struct LiveFeature: Feature {
     package let name = "live"
+    package let schema: Schema? = Schema(name: "live", tables: EmbeddedText.tables_sql)
     package let settings: [any SettingGroup.Type] = [LiveSettings.self]
     package let grants = LiveGrant.kinds
 

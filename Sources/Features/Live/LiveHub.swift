@@ -44,7 +44,7 @@ package final class LiveHub: WebPart {
     let closes = Mutex<[LiveClose.Code: Int]>([:])
     let authenticator: Authenticator
     let publishBytes: Share
-    private let configuration: HTTPConfiguration
+    let configuration: HTTPConfiguration
     private let features: Features
     private let fleetSettings: FleetConfiguration
     private let store: FleetStore
@@ -68,7 +68,7 @@ package final class LiveHub: WebPart {
         publishBytes = Share(
             "bytes of unconfirmed events", total: LiveSettings.publishBytesMax,
             perPrincipal: LiveSettings.principalPublishBytesMax, setting: "docs/how-to/live.md")
-        stream = LiveStream(configuration, settings, publisher: context.publisher, logger: context.logger)
+        stream = LiveStream(configuration, settings, publisher: context.publisher, store: store, logger: context.logger)
     }
 
     package func awaitStart() async { await stream.declare() }

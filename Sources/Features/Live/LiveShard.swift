@@ -6,6 +6,8 @@ final class LiveShard: @unchecked Sendable {
     var connections: [Int: LiveConnection] = [:]
     /// The offset of the newest event that has arrived here; nil before the first.
     private(set) var head: Int64?
+    /// The offset before the stream's first. Lower ones belong to a stream that was deleted.
+    private(set) var start: Int64 = -1
     /// The number of the newest marker that has arrived here.
     private(set) var marker = 0
     /// Connections by the prefixes of their patterns, so that an event costs nothing for clients of other topics.
@@ -30,8 +32,10 @@ final class LiveShard: @unchecked Sendable {
             case .marker(let number):
                 marker = number
                 for connection in connections.values { connection.startSubscriptions() }
-            case .reset:
-                head = -1
+            case .reset(let base):
+                start = base - 1
+                guard head != nil else { continue }
+                head = start
                 for connection in connections.values { connection.startOver() }
             }
         }

@@ -4,6 +4,7 @@ import FleetBrokerHealth
 import FleetHost
 import FleetModel
 import FleetObservability
+import FleetStore
 import FleetWeb
 import Logging
 import Synchronization
@@ -19,14 +20,22 @@ final class LiveStream: Sendable {
         case event(LiveEvent)
         /// The marker with this number has arrived, and so has everything that was published before it was requested.
         case marker(Int)
-        /// The stream was deleted. Its offsets begin again at 0.
-        case reset
+        /// The following events are from another stream than those before, if there were any. Its offsets begin at `base`.
+        case reset(base: Int64)
     }
 
     private struct Markers {
         var wanted = 0, sent = 0, arrived = 0
-        /// The last marker that was sent before a reset.
-        var outdated = 0
+    }
+
+    /// What has happened since the stream's origin was checked.
+    private struct Checked {
+        let origin: StreamOrigin
+        let at = ContinuousClock.now
+        var bytes = 0
+
+        /// The broker deletes a witness like any event, so we leave a new one long before that.
+        var isOld: Bool { bytes > 64 << 20 || .now - at > .seconds(3_600) }
     }
 
     static let name = "gaia.live"
@@ -51,13 +60,17 @@ final class LiveStream: Sendable {
     let link = LinkStatus(role: "live", part: "web")
     private let amqp: AMQPConfiguration
     private let publisher: AMQPPublisher
+    private let originCheck: StreamOrigin.Check
     private let logger: Logger
-    private let isMissing = Atomic(false)
+    private let isMissing = Atomic(false), wasCancelled = Atomic(false)
     private let markers = Mutex(Markers())
     private let markerChange = AsyncSignal()
     private let process = JSONValue.string(String(UInt64.random(in: 0 ... .max), radix: 36))
 
-    init(_ configuration: HTTPConfiguration, _ settings: LiveSettings, publisher: AMQPPublisher, logger: Logger) {
+    init(
+        _ configuration: HTTPConfiguration, _ settings: LiveSettings, publisher: AMQPPublisher, store: FleetStore,
+        logger: Logger
+    ) {
         var amqp = configuration.amqp
         amqp.connectionName = "\(configuration.name) live"
         amqp.retriesFirstLogin = true
@@ -65,6 +78,8 @@ final class LiveStream: Sendable {
         (self.amqp, self.publisher, self.logger) = (amqp, publisher, logger)
         // Each page has its own connection. Do not log them all.
         history = EventHistory(amqp, bytesMax: settings.memoryBytes, logger: logger.quiet(below: .warning))
+        originCheck = StreamOrigin.Check(
+            amqp: amqp, publisher: publisher, store: store, logger: logger.quiet(below: .warning))
     }
 
     /// The error for clients if declaring the stream has failed. Otherwise nil.
@@ -98,17 +113,10 @@ final class LiveStream: Sendable {
     func run(_ deliver: ([Update]) async -> Void) async {
         async let _ = history.run()
         async let _ = sendMarkers()
+        var checked: Checked?
         while !Task.isCancelled {
-            let consumer = AMQPConsumer(
-                configuration: amqp, subscriptions: [Self.subscription(from: .string("last"))],
-                topology: FleetBroker.topology(subsystems: []).adding(Self.topology), logger: logger,
-                onEvent: { [link] in link.note($0) })
-            async let running: Void = consumer.run()
-            for await batch in consumer.deliveries {
-                await deliver(batch.flatMap(updates))
-                consumer.acknowledge(batch.map(\.tag))
-            }
-            do { try await running } catch {
+            do { try await follow(&checked, deliver) } catch {
+                if Task.isCancelled { return }
                 logger.error("live: cannot read \(Self.name), see 'gaia doctor': \(error)")
                 // Cancellation ends the pause, and then the loop.
                 try? await Task.sleep(for: .seconds(5))
@@ -116,29 +124,54 @@ final class LiveStream: Sendable {
         }
     }
 
-    private func updates(_ delivery: AMQPDelivery) -> [Update] {
-        guard let event = LiveEvent(delivery) else {
+    /// Returns when it finds another stream than the checked one, because the events that it has received can be from either.
+    private func follow(_ checked: inout Checked?, _ deliver: ([Update]) async -> Void) async throws {
+        let consumer = AMQPConsumer(
+            configuration: amqp, subscriptions: [Self.subscription(from: .string("last"))],
+            topology: FleetBroker.topology(subsystems: []).adding(Self.topology), logger: logger,
+            onEvent: { [self] event in
+                link.note(event)
+                if case .consumerCancelled = event { wasCancelled.store(true, ordering: .relaxed) }
+            })
+        async let running: Void = consumer.run()
+        var (next, generation, receivedAt) = (Int64?.none, UInt32(0), ContinuousClock.now)
+        for await batch in consumer.deliveries {
+            // The consumer subscribes again after a cancel, a lost connection or a quiet time, and can then be in another stream.
+            var isInDoubt = wasCancelled.exchange(false, ordering: .relaxed) || .now - receivedAt > amqp.stallTimeout
+            for delivery in batch {
+                if delivery.streamOffset != next || delivery.tag.generation != generation { isInDoubt = true }
+                (next, generation) = (delivery.streamOffset.map { $0 + 1 }, delivery.tag.generation)
+                checked?.bytes += delivery.bodyBytes + 512
+            }
+            let known = checked?.origin
+            if isInDoubt || checked?.isOld != false {
+                checked = Checked(origin: try await originCheck.origin(known: known))
+            }
+            guard let base = checked?.origin.base else { return }
+            guard base == known?.base else {
+                if known != nil {
+                    logger.warning("live: \(Self.name) was deleted and has begun again; clients get a gap")
+                }
+                history.reset(base: base)
+                return await deliver([.reset(base: base)])
+            }
+            await deliver(batch.flatMap { updates($0, base: base) })
+            consumer.acknowledge(batch.map(\.tag))
+            receivedAt = .now
+        }
+        try await running
+    }
+
+    private func updates(_ delivery: AMQPDelivery, base: Int64) -> [Update] {
+        guard let event = LiveEvent(delivery, base: base) else {
             logger.error("live: a message of \(Self.name) has no offset, so clients do not get it")
             return []
         }
-        let marker = event.topic == nil ? arrive(marker: delivery.body) : nil
-        var updates: [Update] = []
-        if event.offset <= history.newest ?? -1 {
-            // Usually a new subscription repeats the last events. If that cannot be checked, a marker will tell.
-            let known = history.recent(from: event.offset, atMost: 1)?.first
-            guard known.map({ $0.json != event.json }) ?? (event.offset <= marker?.newest ?? -1) else {
-                if known == nil { requestMarker() }
-                return marker.map { [.marker($0.number)] } ?? []
-            }
-            logger.warning("live: \(Self.name) was deleted and has begun again; clients get a gap")
-            history.reset()
-            markers.withLock { $0.outdated = $0.sent }
-            updates.append(.reset)
-        }
-        history.append(event)
-        updates.append(.event(event))
-        if let marker { updates.append(.marker(marker.number)) }
-        return updates
+        let marker = event.topic == nil ? arrive(marker: delivery.body).map(Update.marker) : nil
+        // A new subscription repeats the last events.
+        let isNew = event.offset > history.newest ?? -1
+        if isNew { history.append(event) }
+        return [isNew ? .event(event) : nil, marker].compactMap(\.self)
     }
 
     // MARK: Markers
@@ -153,15 +186,14 @@ final class LiveStream: Sendable {
         }
     }
 
-    /// - Returns: its number, and the newest offset when it was sent. Nil unless it is a new marker of this process.
-    private func arrive(marker body: [UInt8]) -> (number: Int, newest: Int64)? {
-        guard let marker = try? JSONValue(body), marker["process"] == process, let number = marker["number"]?.int,
-            let newest = marker["newest"]?.int
+    /// - Returns: its number. Nil unless it is a new marker of this process.
+    private func arrive(marker body: [UInt8]) -> Int? {
+        guard let marker = try? JSONValue(body), marker["process"] == process, let number = marker["number"]?.int
         else { return nil }
         return markers.withLock { markers in
             guard number > markers.arrived else { return nil }
             markers.arrived = number
-            return (number, number > markers.outdated ? Int64(newest) : -1)
+            return number
         }
     }
 
@@ -176,9 +208,7 @@ final class LiveStream: Sendable {
                 await markerChange.wait(atMost: .seconds(60))
                 continue
             }
-            let marker = JSONValue.object([
-                "process": process, "number": .number(Double(number)), "newest": .number(Double(history.newest ?? -1)),
-            ])
+            let marker = JSONValue.object(["process": process, "number": .number(Double(number))])
             // The outcome does not matter: markers are sent until one arrives.
             _ = await publisher.publish([
                 AMQPMessage(exchange: "", routingKey: LiveEvent.markerTopic, body: Array(marker.text().utf8))

@@ -387,13 +387,13 @@ def deleted_events():
 
 def deleted_stream():
     client = Client()
-    client.subscribe("again")
+    start = client.subscribe("again")
     publish("again", *range(30))
     client.data(30)
     broker.queue_delete("gaia.live")
     eventually(lambda: http("/v1/events?topic=again", b'"new"').status == 204)
-    same(client.next("gap")["offset"], -1)
-    same(client.data(1), ["new"])
+    gap, event = client.next("gap"), client.next("event")
+    assert start + 30 < gap["offset"] < event["offset"] and event["data"] == "new", (gap, event)
 
 
 def timeouts():
