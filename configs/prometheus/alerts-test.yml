@@ -225,6 +225,23 @@ tests:
               summary: "Jobs have succeeded, but their outputs could not be stored"
               description: "gaia status names their types and a job, and gaia job show says why."
               runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaoutputsmissing"
+  # GaiaEventsRejected
+  - <<: *usual
+    input_series:
+      - series: 'gaia_usability_events_total{outcome="rejected"}'
+        values: '0x4 1x40'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: GaiaEventsRejected
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: GaiaEventsRejected
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "Invalid events of learners were not stored"
+              description: "gaia status names the latest batch, and gaia job show says why."
+              runbook_url: "https://example.org/docs/how-to/monitoring.md#gaiaeventsrejected"
   # GaiaQueuePolicyUnsafe
   - <<: *usual
     input_series:

@@ -153,6 +153,14 @@ groups:
           summary: "Jobs have succeeded, but their outputs could not be stored"
           description: "gaia status names their types and a job, and gaia job show says why."
           runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiaoutputsmissing'
+      - alert: GaiaEventsRejected
+        expr: 'sum(increase(gaia_usability_events_total{outcome="rejected"}[1h])) > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Invalid events of learners were not stored"
+          description: "gaia status names the latest batch, and gaia job show says why."
+          runbook_url: '{{ or $externalLabels.gaia_docs (print $externalURL "/user") }}/how-to/monitoring.md#gaiaeventsrejected'
       - alert: GaiaQueuePolicyUnsafe
         expr: 'max(last_over_time(gaia_fleet_unsafe_queues[2m])) > 0'
         for: 30s

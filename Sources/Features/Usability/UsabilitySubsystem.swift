@@ -17,7 +17,7 @@ import Synchronization
 /// Schema/functions.sql.
 package final class UsabilitySubsystem: Subsystem {
     /// How long `gaia status` mentions rejected events.
-    private static let noticeTime: Duration = .seconds(300)
+    private static let noticeTime: Duration = .seconds(3_600)
     package static let timeout: Duration = .seconds(60)
     /// More jobs would only wait for a connection, while other workers could run them.
     static let slotsMax = 32
@@ -46,7 +46,7 @@ package final class UsabilitySubsystem: Subsystem {
             JobDefinition(
                 RecordParameters.self, summary: "stores events of learners, and finds those who struggle",
                 retry: RetryPolicy(attemptsMax: 25), timeout: Self.timeout
-            ) { try await self.record($0, key: $1.key) },
+            ) { try await self.record($0, $1) },
             JobDefinition(RateParameters.self, summary: "stores a learner's rating of a lesson", timeout: Self.timeout)
             {
                 ["stored": try await self.store.rate($0, id: $1.key)]
@@ -70,7 +70,7 @@ package final class UsabilitySubsystem: Subsystem {
         get throws { UsabilityStore(pool: pool(), try fleet.applied(to: settings)) }
     }
 
-    private func record(_ batch: RecordParameters, key: String) async throws -> RecordOutput {
+    private func record(_ batch: RecordParameters, _ context: JobContext) async throws -> RecordOutput {
         let output = try await turns.take(for: batch) { try await store.record(batch) }
         let counts = [
             "stored": output.stored, "repeated": output.repeated, "withheld": output.withheld,
@@ -81,7 +81,11 @@ package final class UsabilitySubsystem: Subsystem {
         guard output.rejected < batch.events.count else {
             throw JobFailure(.permanent, code: "usability.events", message: "no event is valid; \(problem)")
         }
-        rejection.withLock { $0 = ("events were rejected, last in \(key): \(problem)", .now + Self.noticeTime) }
+        let share = "\(output.rejected) of \(batch.events.count)"
+        // A problem can quote what a learner has sent, and an erasure does not reach the worker's log.
+        context.logger.warning("\(share) events were rejected; the job's output says why")
+        let notice = "events were rejected, last \(share) in \(context.key): \(problem)"
+        rejection.withLock { $0 = (notice, .now + Self.noticeTime) }
         return output
     }
 }
