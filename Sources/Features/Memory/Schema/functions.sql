@@ -197,6 +197,17 @@ begin
     return gaia.memory_document(m);
 end $$;
 
+-- The jobs that have a user's text in their payload, although they have stored and found nothing: they wait, have failed, or have
+-- found no such user. With `the_content`, only those that would store this text.
+create or replace function gaia.memory_unnoted_jobs(the_principal text, the_user text, the_content text) returns setof text
+language sql stable set enable_seqscan = off set enable_bitmapscan = on set jit = off as $$
+    select key from gaia.job
+    where people && array[hashtextextended(the_user, 0)] and subsystem || '' = 'memory' and state <> 'running' and not erased
+      and case when subject ~ '^(user|token):' then subject else 'fleet' end = the_principal
+      and the_user = any (gaia.people_in(type, payload))
+      and (the_content is null or gaia.readable_json(payload) ->> 'content' = the_content)
+$$;
+
 -- Deletes one memory, or a user with all memories. Also removes their texts from the ledger. Returns the number of memories.
 create or replace function gaia.memory_delete(the_principal text, the_user text, the_id bigint) returns integer
 language plpgsql as $$
@@ -212,7 +223,8 @@ begin
         (select owner from gaia.memory where id = the_id),
         (select id from gaia.memory_user where principal = the_principal and name = the_user))
     for update;
-    if not found then
+    -- A user without memories can still have jobs.
+    if not found and the_id is not null then
         return 0;
     end if;
 
@@ -226,6 +238,8 @@ begin
         exit when not exists (select from gaia.job where subsystem = 'memory' and key = any (keys) and state = 'running');
         perform pg_sleep(0.02);
     end loop;
+    keys := keys || array(select gaia.memory_unnoted_jobs(the_principal, the_user, null) where the_id is null)
+        || array(select job from gaia.memory m, gaia.memory_unnoted_jobs(the_principal, u.name, m.content) job where m.id = the_id);
     select min(key) filter (where state = 'running') into running
     from (select key, state from gaia.job where subsystem = 'memory' and key = any (keys) order by key for no key update) j;
     if running is not null then
@@ -247,7 +261,7 @@ begin
 
     if the_id is null then
         delete from gaia.memory_user where id = u.id;
-        return u.memories;
+        return coalesce(u.memories, 0);
     end if;
     delete from gaia.memory_job where owner = u.id and the_id = any (memories);
     delete from gaia.memory m where id = the_id returning gaia.memory_bytes(m) into freed;
