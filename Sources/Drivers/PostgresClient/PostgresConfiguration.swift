@@ -71,6 +71,9 @@ package struct PostgresConfiguration: Sendable {
 
     package var hasDirectURL: Bool { direct != nil }
 
+    /// The ports that its URLs name.
+    package var ports: [Int] { (hosts + (direct?.hosts ?? [])).compactMap { $0["port"].flatMap { Int($0) } } }
+
     /// Sets an address without a pooler, for listeners and dedicated connections.
     package mutating func setDirectURL(_ url: String) throws(PostgresError) {
         let other = try PostgresConfiguration(url: url)

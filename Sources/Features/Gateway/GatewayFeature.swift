@@ -7,6 +7,7 @@ import FleetPages
 import FleetStatus
 import FleetStore
 import FleetWeb
+import FoundationEssentials
 import ServiceLifecycle
 
 /// The service registry, and HAProxy in front of services and `gaia web`.
@@ -37,6 +38,11 @@ package struct GatewayFeature: Feature {
     package func web(_ context: WebContext) throws -> (any WebPart)? {
         var registry = try context.settings.settings(RegistrySettings.self)
         registry.allowsLoopback = context.configuration.isDevelopment
+        let (amqp, database) = (context.configuration.amqp, context.configuration.database)
+        registry.serverPorts.formUnion(database.ports + amqp.endpoints.map(\.port))
+        if let port = context.settings.managementURL.flatMap({ URL(string: $0)?.port }) {
+            registry.serverPorts.insert(port)
+        }
         return RegistryAPI(context, registry)
     }
 

@@ -11,6 +11,9 @@ struct RegistrySettings: SettingGroup {
     var address: IPAddress?
     /// For development: an empty `registry.allow` also allows this machine.
     var allowsLoopback = false
+    /// The ports of the database and the broker, beginning with the usual ones of PostgreSQL, PgBouncer and RabbitMQ. No address can
+    /// have them, because a server can have addresses that we do not know.
+    var serverPorts: Set<Int> = [5432, 6432, 4369, 5671, 5672, 15671, 15672, 15691, 15692, 25672]
 
     static let sections = ["registry": "The service registry (docs/how-to/registry.md)."]
 
@@ -51,6 +54,9 @@ struct RegistrySettings: SettingGroup {
         case let kind: isAllowed = allow.isEmpty ? kind == .private : !blocks.isEmpty
         }
         guard isAllowed else { throw Problem(.forbidden, "\(address) is not allowed; add it to registry.allow") }
+        guard !serverPorts.contains(port) else {
+            throw Problem(.forbidden, "\(port) is a port of the database or the broker; give your service another one")
+        }
         guard ports.contains(port) else {
             throw Problem(.forbidden, "use a port from \(ports.lowerBound) to \(ports.upperBound) (registry.ports)")
         }
