@@ -203,7 +203,7 @@ jwt:
   # jwks_url: https://login.example.org/jwks.json
   # What the claim aud must contain.
   audience: gaia
-  # What the claim iss must be.
+  # What the claim iss must be. Required with jwt.jwks_url.
   # issuer: https://login.example.org
   # Requests a second for each user; 0 for no limit.
   user_rate: 100

@@ -40,7 +40,9 @@ package struct JWTSettings: SettingGroup {
             "Where your identity provider publishes its keys for RS256 and ES256."
         ) { text -> String? in try JWTKeys.trusted(text) },
         .text("jwt.audience", \.audience, "What the claim aud must contain."),
-        .text("jwt.issuer", \.issuer, example: "https://login.example.org", "What the claim iss must be."),
+        .text(
+            "jwt.issuer", \.issuer, example: "https://login.example.org",
+            "What the claim iss must be. Required with jwt.jwks_url."),
         .number("jwt.user_rate", \.userRate, 0...1_000_000, "Requests a second for each user; 0 for no limit."),
     ]
 }
@@ -58,6 +60,11 @@ extension FleetConfiguration {
                     "it must have at least 32 characters; create one with: openssl rand -hex 32")
             }
             return secret
+        }
+        // A provider can sign the tokens of all its customers with the same keys.
+        if jwt.jwksURL != nil, jwt.issuer?.isEmpty != false {
+            throw ConfigurationError(
+                "jwt.issuer", "jwt.jwks_url needs it; set it to the claim iss of your provider's tokens")
         }
         jwt.secret = try read("secret", jwt.secret, jwt.secretFile)
         jwt.previousSecret = try read("previous_secret", jwt.previousSecret, jwt.previousSecretFile)
