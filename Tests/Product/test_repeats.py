@@ -299,7 +299,8 @@ class Cases:
             self.rig.sql("select gaia.lock_try(%s, 'a test', interval '1 hour')", self.name)
 
         take()
-        return Case(("POST", "/v1/locks/release", {"name": self.name}), f"select from gaia.lock where name = '{self.name}'", take)
+        body = {"name": self.name, "token": self.rig.sql("select token from gaia.lock where name = %s", self.name)[0][0]}
+        return Case(("POST", "/v1/locks/release", body), f"select from gaia.lock where name = '{self.name}'", take)
 
     def setRoot(self) -> Case:
         for worker in "a", "b":

@@ -48,7 +48,7 @@ struct LockCommand: AsyncParsableCommand {
         @OptionGroup var settings: SettingsOptions
         @Argument(help: "The lock's name.")
         var name: String
-        @Option(help: "Release the lock only if it has this token; 'gaia lock list' shows it.")
+        @Option(help: "The holder's token, from 'gaia lock list'. Without it, nothing is released.")
         var token: Int64?
 
         func run() async throws {

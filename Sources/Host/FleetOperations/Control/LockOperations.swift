@@ -25,7 +25,7 @@ package struct ListLocks: FleetOperation {
 package struct ReleaseLock: ChangingOperation {
     package static let endpoint = Endpoint(
         .post, "/v1/locks/release", needs: .grant(.operate), .admin, "Take a lock away from its holder.",
-        members: ["name": .text(), "token": "Release the lock only if it has this token."], errors: [404])
+        members: ["name": .text(), "token": "The token of the holder. Without it, nothing is released."], errors: [404])
     let name: String
     let token: Int64?
 
@@ -34,7 +34,8 @@ package struct ReleaseLock: ChangingOperation {
     package var change: Change { Change("release lock", on: name) { $0.targetKind = .lock } }
 
     package func run(in context: OperationContext) async throws -> ChangeSummary {
-        if let taken = try await context.store.forceLock(name, token: token) {
+        // By its name alone, we could take the lock from a holder that has got it since the operator looked.
+        if let token, let taken = try await context.store.forceLock(name, token: token) {
             let worker = taken.worker.map { " on \($0)" } ?? ""
             let heir = taken.newHolder.map { "held by \($0): token \(taken.newToken ?? 0)" } ?? "free"
             return ChangeSummary(
@@ -43,6 +44,12 @@ package struct ReleaseLock: ChangingOperation {
         }
         guard let held = try await context.store.locks(named: name).first else {
             throw Problem(.notFound, "the lock '\(name)' is not held; to see all: gaia lock list")
+        }
+        if token == nil {
+            throw Problem(
+                .unprocessableContent,
+                "nothing was released without a token; \(held.holder) holds the lock with token \(held.token). "
+                    + "To take it away: \(shell: "gaia lock release \(name) --token \(held.token)")")
         }
         throw Problem(
             .notFound, "the lock '\(name)' has another token: \(held.holder) holds it with token \(held.token)")
