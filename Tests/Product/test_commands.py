@@ -86,7 +86,7 @@ limit close mail --for 1m
 limit open mail
 limit remove mail
 lock list | 0 | door
-lock release door | 0 | now free
+lock release door | 64 | lock release door --token
 root list | 0 | old +recorded
 root set old | 65 | no live worker
 root remove old | 0 | removed
@@ -217,7 +217,7 @@ def test_a_token_gets_no_more_than_it_has(rig: Rig) -> None:
         (limited, "token rotate python"),
     ]
     assert [line for token, line in refused if run(rig, line, token)[0] != 78] == []
-    assert "an admin can replace its grants: gaia token set" in run(rig, "forget ada", own)[1]
+    assert "an admin can replace its grants:\n    gaia token set\n" in run(rig, "forget ada", own)[1]
     assert run(rig, f"token add {name}x --grant view --expires 1h", own)[0] == 0
     assert rig.sql("select rate from gaia.token where name = %s", f"{name}x") == [(500,)]
 

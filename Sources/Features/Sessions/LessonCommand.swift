@@ -33,7 +33,7 @@ struct LessonCommand: AsyncParsableCommand {
 
         func run() async throws {
             let isClosed = try await settings.load().perform(SetLesson(name: name, title: title)).closed
-            Terminal.print(
+            Terminal.advise(
                 isClosed
                     ? "the lesson \(name) stays closed; to open it: \(shell: "gaia lesson open \(name)")"
                     : "the lesson \(name) is open")

@@ -20,11 +20,19 @@ package struct JobExplanation: Codable, Sendable {
     }
 
     package var text: PrintableText {
-        var lines: [PrintableText] = ["\(job)", "  \(sentence)"]
+        var lines: [PrintableText] = ["  \(sentence)"]
         if ["waiting-for-jobs", "blocked"].contains(cause) {
             lines.append("  To see its workflow: \(shell: "gaia job tree \(job)")")
         }
-        return (lines + timeline.map { "    \($0.at)  \($0.what)" }).joined(separator: "\n")
+        lines += timeline.map { "    \($0.at)  \($0.what)" }
+        // The timeline has the job's errors. A command in them is our advice only if it is about this job.
+        let quoted = timeline.flatMap { SuggestedCommands.parts(of: PrintableText.escaped($0.what)) }
+        let own: ShellCommand = "\(job)"
+        let details = lines.joined(separator: "\n").withCommandsApart { command in
+            quoted.contains(.command(command))
+                && !(command.hasPrefix("gaia job ") && "\(command) ".contains(" \(own) "))
+        }
+        return "\(job)\n\(details)"
     }
 }
 

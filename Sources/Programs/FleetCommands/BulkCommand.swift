@@ -3,6 +3,7 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetOperations
+import FleetStatus
 import FleetStore
 
 /// `gaia bulk`
@@ -51,8 +52,8 @@ struct BulkCommand: AsyncParsableCommand {
             lines.append("To take it back: \(shell: "gaia bulk add take-back --action \(action.id)")")
         }
         let title = isEmpty ? action.emptyTitle : "\(action.title): \(action.state.rawValue)"
-        let details = lines.map { PrintableText($0) }.joined(separator: "\n  ")
-        return "\(action.id)  \(title)\n  \(details)"
+        let details = lines.map { "  \($0)" as PrintableText }.joined(separator: "\n")
+        return "\(action.id)  \(title)\n\(details.withCommandsApart())"
     }
 
     /// `gaia bulk add`

@@ -75,7 +75,7 @@ extension CheckDeployment.Answer {
             var lines: [PrintableText] = [
                 "\(finding.level.padding(toLength: 9, withPad: " ", startingAt: 0))\(finding.code)  \(finding.place)",
                 Self.wrapped(finding.message, "         ", "         "),
-                Self.wrapped(finding.remedy, "         → ", "           "),
+                Self.wrapped("→ \(finding.remedy)", "         ", "           "),
             ]
             if group.count > 1 {
                 let places = group.dropFirst().map(\.place).joined(separator: ", ")
@@ -122,8 +122,19 @@ extension CheckDeployment.Answer {
             .map { "\($0) \($1)\($0 == 1 ? "" : "s")" as PrintableText }.joined(separator: ", ")
     }
 
-    /// Wraps text at ``columns``. A longer word stays on one line, so that it can be copied.
+    /// Wraps text at ``columns``. A command has a line of its own, however long it is.
     private static func wrapped(_ text: String, _ first: String, _ next: String) -> PrintableText {
+        let lines: [PrintableText] = SuggestedCommands.parts(of: text).enumerated().map { index, part in
+            switch part {
+            case .prose(let prose): wrapped(prose: prose, index == 0 ? first : next, next)
+            case .command(let command): "\(next)  \(command)"
+            }
+        }
+        return lines.joined(separator: "\n")
+    }
+
+    /// A longer word stays on one line, so that it can be copied.
+    private static func wrapped(prose text: String, _ first: String, _ next: String) -> PrintableText {
         var lines: [PrintableText] = []
         var line = first
         var isEmpty = true

@@ -143,7 +143,7 @@ extension JobCommand {
             let identity = try await job.target(to: "cancel", loaded)
             switch CancelAnswer(rawValue: try await loaded.perform(CancelJob(identity, reason: reason)).outcome) {
             case .requested:
-                Terminal.print(
+                Terminal.advise(
                     "\(identity) is being cancelled, and ends when its handler and its children have stopped and any undos have run; see: \(shell: "gaia job explain \(identity)")"
                 )
             case .noted:

@@ -218,7 +218,7 @@ extension JobCommand {
                 let rest =
                     record.endsAs != nil && JobState(rawValue: record.state)?.isFinal != true
                     ? "; it winds down first, \(see)" : ""
-                return Terminal.print("\(identity): \(decision.rawValue)\(rest)")
+                return Terminal.advise("\(identity): \(decision.rawValue)\(rest)")
             }
             let rest: String =
                 switch JobState(rawValue: record.state) {
@@ -228,7 +228,7 @@ extension JobCommand {
                     record.step.map { "now decide about the step '\($0)'" } ?? "the job needs another decision, \(see)"
                 default: record.endsAs == nil ? "the job goes on" : "the job goes on winding down"
                 }
-            Terminal.print("\(identity), step '\(step)': \(decision.rawValue); \(rest)")
+            Terminal.advise("\(identity), step '\(step)': \(decision.rawValue); \(rest)")
         }
     }
 }

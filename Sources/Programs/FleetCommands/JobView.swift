@@ -24,8 +24,9 @@ package struct JobView {
             self["max_attempts"] == "0"
             ? "\(self["attempt"]) of the type's default"
             : Format.attempt(Int(self["attempt"]) ?? 0, of: Int(self["max_attempts"]) ?? 0)
+        let state: PrintableText = "  state      \(self["state"])\(wait)"
         var lines: [PrintableText] = [
-            "\(identity)", "  type       \(self["type"])", "  state      \(self["state"])\(wait)",
+            "\(identity)", "  type       \(self["type"])", state.withCommandsApart(),
             "  attempt    \(attempt), token \(self["token"])",
         ]
         func add(_ name: String, _ value: String?) {
@@ -93,9 +94,9 @@ package struct JobView {
     private func list(_ name: String, count: String, rest: String, line: (RawJSON) -> PrintableText) -> [PrintableText]
     {
         guard let elements = members[name]?.elements else { return [] }
-        let part = String(elements.count) == self[count] ? "" : " (\(elements.count) of \(self[count])\(rest))"
+        let part = String(elements.count) == self[count] ? "" : " (\(elements.count) of \(self[count]))\(rest)"
         let title: PrintableText = "  \(name)\(part)"
-        return [title] + elements.map { element -> PrintableText in "    \(line(element))" }
+        return [title.withCommandsApart()] + elements.map { element -> PrintableText in "    \(line(element))" }
     }
 
     /// - Parameter resultMax: the most characters of its result.

@@ -76,7 +76,8 @@ struct RunCommand: AsyncParsableCommand {
             for failure in answer.failures {
                 let error = [failure.code, failure.message].compactMap(\.self).joined(separator: ": ")
                 lines.append("    \(failure.job)  \(failure.state)  \(error)")
-                if !failure.remedy.isEmpty { lines.append("      → \(failure.remedy)") }
+                let remedy: PrintableText = "      → \(failure.remedy)"
+                if !failure.remedy.isEmpty { lines.append(remedy.withCommandsApart()) }
             }
             if answer.furtherFailures > 0 { lines.append("    and \(Format.count(answer.furtherFailures)) more") }
             if !answer.tree.isEmpty { lines.append("  Jobs") }

@@ -128,7 +128,8 @@ struct TypesCommand: AsyncParsableCommand {
 
         private func text(_ changes: [TypeChange], _ schemas: [String: JSONValue]) -> PrintableText {
             var parts: [PrintableText] = changes.map {
-                "\($0.verdict.rawValue): \($0.type): \($0.change)\n  \($0.reason) \($0.remedy)"
+                let advice: PrintableText = "  \($0.reason) \($0.remedy)"
+                return "\($0.verdict.rawValue): \($0.type): \($0.change)\n\(advice.withCommandsApart())"
             }
             if parts.isEmpty { parts.append("no schema has changed") }
             let blind = [

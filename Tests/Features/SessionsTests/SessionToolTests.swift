@@ -111,7 +111,7 @@ struct SessionToolTests {
                 try await awaitOutput(of: command, pull, status: 1) { output in texts.allSatisfy { output.contains($0) }
                 }
             }
-            expect(try await pull.gaia("job", "explain", "demo/unseen"), "start gaia web")
+            expect(try await pull.gaia("job", "explain", "demo/unseen"), "start\n      gaia web\n")
         }
     }
 }

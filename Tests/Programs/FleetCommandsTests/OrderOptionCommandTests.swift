@@ -10,7 +10,7 @@ import WebTestKit
 @Suite("Priorities and groups in commands and over HTTP", .wholeProduct, .timeLimit(.minutes(30)))
 struct OrderOptionCommandTests {
     let recorder = Recorder()
-    private static let advice = "needs the mode fair; to switch: gaia subsystem set test --mode fair"
+    private static let advice = "needs the mode fair; to switch:\n    gaia subsystem set test --mode fair"
     private static let keys = (0..<20).reversed().map { "k\($0)" }
 
     @discardableResult

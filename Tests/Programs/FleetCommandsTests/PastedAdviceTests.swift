@@ -24,10 +24,9 @@ struct PastedAdviceTests {
         }
     }
 
-    /// The command in `text` that begins with `start`. It ends at a semicolon or at the end of the line.
+    /// The whole line of `text` that begins with `start`.
     private func command(_ start: String, in text: String) throws -> String {
-        let range = try #require(text.range(of: start), "\(text)")
-        return String(text[range.lowerBound...].prefix { $0 != ";" && $0 != "\n" })
+        String(try #require(text.split(separator: "\n").first { $0.drop { $0 == " " }.hasPrefix(start) }, "\(text)"))
     }
 
     @Test("Each value arrives as one argument, also after it was escaped for the terminal")

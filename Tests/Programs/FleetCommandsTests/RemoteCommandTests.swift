@@ -85,7 +85,7 @@ struct RemoteCommandTests {
             #expect(try await remote("limit list").contains(/api\.host\.a \(by api\.host\.\*\) +2\.50/))
 
             try await remote("pause test")
-            try await remote("resume test.work.v1", status: 66, saying: "to end that: gaia resume test")
+            try await remote("resume test.work.v1", status: 66, saying: "to end that:\n    gaia resume test\n")
             let noScheme = Shell(environment: ["GAIA_URL": "localhost:8080", "GAIA_TOKEN": "a"])
             try await noScheme("status", status: 78, saying: "must begin with http://")
         }

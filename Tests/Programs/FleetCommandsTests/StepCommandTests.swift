@@ -94,7 +94,7 @@ struct StepCommandTests {
 
             let shown = try await gaia("job show open", saying: "awaiting-signal", "'other', not read: 17")
             #expect(!shown.contains("not before"))
-            try await gaia("job explain open", saying: "send it with: gaia job signal test/open approved")
+            try await gaia("job explain open", saying: "send it with:\n      gaia job signal test/open approved\n")
             try await gaia("job run-now open", status: 65, saying: "gaia job signal")
             try await gaia("job wake open --type test", status: 64, saying: "either one job, or a filter")
             try await gaia("job wake open", saying: "its waits stay open")

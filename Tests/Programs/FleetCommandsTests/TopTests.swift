@@ -50,7 +50,8 @@ struct TopTests {
                     _ = try await fleet.store.pause("gaia", reason: "for the test")
                     try await terminal.wait(for: "the subsystem to be paused") {
                         $0.row("gaia")?.dropFirst(2).first == "0"
-                            && $0.text.contains("gaia is paused: for the test. → to resume: gaia resume gaia")
+                            && $0.text.contains("gaia is paused: for the test. → to resume:")
+                            && $0.text.contains("gaia resume gaia")
                     }
                     try await publish(fleet, count..<count + 7)
                     try await terminal.wait(for: "the waiting jobs") { $0.row("gaia")?.dropFirst().first == "7" }

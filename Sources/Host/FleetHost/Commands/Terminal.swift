@@ -13,9 +13,12 @@ package enum Terminal {
 
     package static func print(_ text: PrintableText) { write(text.description + "\n", to: .standardOutput) }
 
+    /// Prints a message that can suggest commands.
+    package static func advise(_ text: PrintableText) { print(text.withCommandsApart()) }
+
     package static func error(_ text: PrintableText) {
         Progress.shared.clear()
-        write(text.description + "\n", to: .standardError)
+        write(text.withCommandsApart().description + "\n", to: .standardError)
     }
 
     /// Asks a question that is answered with yes or no. Nil if there is no terminal.

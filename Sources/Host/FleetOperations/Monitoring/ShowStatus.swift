@@ -90,8 +90,8 @@ package struct StatusView: Codable, Sendable {
 
         var line: PrintableText {
             let marks = [Alarm.Level.bad.rawValue: "✗", Alarm.Level.warning.rawValue: "!"]
-            let advice = remedy.isEmpty ? "" : " → \(remedy)"
-            return "\(marks[level] ?? "·") \(text)\(advice)"
+            let advice: PrintableText = remedy.isEmpty ? "" : " → \(remedy)"
+            return "\(marks[level] ?? "·") \(text)\(advice.withCommandsApart())"
         }
     }
 
@@ -212,7 +212,7 @@ package struct StatusView: Codable, Sendable {
         if !releaseRows.isEmpty {
             parts.append(Terminal.table(["release", "workers", "subsystem", "lacks", "runs"], releaseRows))
         }
-        var lines = details.map { PrintableText(lines: $0) }
+        var lines = details.map { PrintableText(lines: $0).withCommandsApart() }
         if let leader, leader.leads {
             lines.append("leader: \(leader.name), term \(leader.term), since \(leader.since)")
         } else {

@@ -1,6 +1,8 @@
 """Keeps the worker's own log working, whatever the application does with `logging`."""
 
+import json
 import logging
+import re
 import sys
 import traceback
 from typing import Any
@@ -9,6 +11,23 @@ from .attempt import JobLog
 from .connection import log
 
 _job_log = JobLog()
+# Control characters, separators of lines, and what makes text appear in another order.
+_UNSAFE = re.compile("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]")
+
+
+def printable(text: str) -> str:
+    """The text on one line, with the escapes of JSON. Text from a job must not change a terminal, or forge a line of the log."""
+    return _UNSAFE.sub(lambda match: json.dumps(match[0], ensure_ascii=True)[1:-1].replace("\x7f", "\\u007f"), text)
+
+
+class _Printable(logging.Formatter):
+    """Only the first line of an entry begins at the margin. A traceback keeps its lines, which are indented."""
+
+    def formatMessage(self, record: logging.LogRecord) -> str:
+        return printable(super().formatMessage(record))
+
+    def format(self, record: logging.LogRecord) -> str:
+        return "\n    ".join(map(printable, super().format(record).split("\n")))
 
 
 class _Sturdy(logging.Logger):
@@ -34,7 +53,9 @@ class _Sturdy(logging.Logger):
 
 def log_to_standard_error() -> None:
     """Does nothing to handlers that the application has configured."""
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
+    handler = logging.StreamHandler()
+    handler.setFormatter(_Printable("%(asctime)s %(levelname)s %(name)s: %(message)s"))
+    logging.basicConfig(level=logging.INFO, handlers=[handler])
     log.__class__ = _Sturdy
 
 
