@@ -171,7 +171,8 @@ final class LiveStream: Sendable {
         // A new subscription repeats the last events.
         let isNew = event.offset > history.newest ?? -1
         if isNew { history.append(event) }
-        return [isNew ? .event(event) : nil, marker].compactMap(\.self)
+        let updates: [Update?] = [isNew ? Update.event(event) : nil, marker]
+        return updates.compactMap { $0 }
     }
 
     // MARK: Markers

@@ -71,9 +71,15 @@ struct StreamOrigin: Sendable {
         /// - Parameter end: an offset that the stream has. The broker would wait for a higher one.
         private func hasWitness(of origin: StreamOrigin, before end: Int64) async throws -> Bool {
             guard origin.witnessOffset < end else { return false }
-            let found = try await first(from: .int(origin.witnessOffset)) { offset, _ in offset >= origin.witnessOffset
+            let wanted = origin.witnessOffset
+            do {
+                let found = try await first(from: .int(wanted)) { offset, _ in offset >= wanted }
+                return found.offset == wanted && found.body == Array(origin.witness.utf8)
+            } catch is NoAnswer {
+                // RabbitMQ 3.10 cannot deliver the neighbours of some events. A needless gap is better than no events at all.
+                try Task.checkCancellation()
+                return false
             }
-            return found.offset == origin.witnessOffset && found.body == Array(origin.witness.utf8)
         }
 
         private func first(from start: AMQPValue, where isWanted: @escaping @Sendable (Int64, AMQPDelivery) -> Bool)

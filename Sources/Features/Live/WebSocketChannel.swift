@@ -96,9 +96,10 @@ struct WebSocketChannel: ServerChildChannel {
             // A browser sends its cookies also when the script of another site connects.
             let (host, origin) = (head.headers.first(name: "host") ?? "", head.headers["origin"])
             let isPage = token == nil && headers.isEmpty && [["http://\(host)"], ["https://\(host)"]].contains(origin)
-            let all = HTTPFields(
-                head.headers.compactMap { name, value in HTTPField.Name(name).map { HTTPField(name: $0, value: value) }
-                })
+            var all = HTTPFields()
+            for (name, value) in head.headers {
+                if let name = HTTPField.Name(name) { all.append(HTTPField(name: name, value: value)) }
+            }
             let caller =
                 isPage
                 ? try await SessionCookie(all, host: host, site: hub.configuration.site).caller(hub.authenticator)
