@@ -73,7 +73,7 @@ package struct DeadLetter: Sendable {
         properties.userID = nil
         let ours: Set<String> = [
             JobHeader.reason, JobHeader.error, JobHeader.queue, JobHeader.worker, JobHeader.shortened, "x-death",
-            "x-delivery-count",
+            "x-delivery-count", JobHeader.rerouted,
             // The broker also routes by these, so each new publish would make more copies.
             "CC", "BCC",
         ]

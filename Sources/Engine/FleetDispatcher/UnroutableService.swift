@@ -26,6 +26,8 @@ struct UnroutableService: Sendable {
     /// After a job has come back this often, each further try follows a pause.
     private static let quickTries: Int64 = 5
     private static let tryPause: Duration = .milliseconds(200)
+    /// How often a job is published again if its queue exists but is not bound: for about a minute. Its dead letter then says so.
+    private static let triesMax: Int64 = 300
     /// After this many refusals by the broker, about half a minute, a job's queue counts as full.
     private static let refusalsMax = 8
     /// How long to wait before a missing queue is declared, so that its workers notice the loss. RabbitMQ 3.10 tells the
@@ -87,15 +89,17 @@ struct UnroutableService: Sendable {
         // A marker has done its part if its queue is bound again. The leader publishes another.
         consumer.acknowledge(open.filter { QueueMarker($0) != nil }.map(\.tag))
         open.removeAll { QueueMarker($0) != nil }
-        if !canReturn {
-            // The leader finds out that these jobs have no message, and publishes them when their queue has room.
-            let isInLedger = { (delivery: AMQPDelivery) in delivery.properties.headers[JobHeader.stored] != nil }
-            let spare = Set(open.filter { isInLedger($0) && types.subsystems.contains(subsystemName($0)) }.map(\.tag))
-            consumer.acknowledge(Array(spare))
-            open.removeAll { spare.contains($0.tag) }
-        }
+        // The ledger has these jobs. The leader finds out that they have no message, and publishes them when their queue works.
+        let spare = Set(
+            open.filter { delivery in
+                delivery.properties.headers[JobHeader.stored] != nil
+                    && types.subsystems.contains(subsystemName(delivery))
+                    && (!canReturn || tries(delivery) >= Self.quickTries)
+            }.map(\.tag))
+        consumer.acknowledge(Array(spare))
+        open.removeAll { spare.contains($0.tag) }
         let isRepeated = open.allSatisfy { tries($0) > 0 }
-        if open.contains(where: { tries($0) == Self.quickTries }) { try await Task.sleep(for: Self.tryPause) }
+        if open.contains(where: { tries($0) >= Self.quickTries }) { try await Task.sleep(for: Self.tryPause) }
         var moves: [(message: AMQPMessage, notices: [AMQPMessage])] = []
         var (dead, dropped): ([DeadJob?], [JobIdentity?]) = ([], [])
         for var delivery in open {
@@ -184,19 +188,19 @@ struct UnroutableService: Sendable {
         }
     }
 
-    /// How often the job has come back, but at most ``quickTries``.
+    /// How often the job has come back.
     private func tries(_ delivery: AMQPDelivery) -> Int64 {
-        guard case .int(let count)? = delivery.properties.headers[JobHeader.rerouted] else { return 0 }
-        return min(max(0, count), Self.quickTries)
+        if case .int(let count)? = delivery.properties.headers[JobHeader.rerouted] { max(0, count) } else { 0 }
     }
 
-    /// The job to publish again. Jobs change places while they circle, so those with a group do not: `gaia.dead` keeps their order.
+    /// The job to publish again; nil if it has come back too often. Tries do not count while its queue is missing, which has an alarm.
     private func again(_ delivery: AMQPDelivery, _ withQueue: Set<String>) -> AMQPMessage? {
-        let canArrive = withQueue.contains(subsystemName(delivery)) && tries(delivery) < Self.quickTries
-        guard canArrive || !delivery.routingKey.hasPrefix(FleetBroker.orderedPrefix),
-            var again = DeadLetter(delivery).original
-        else { return nil }
-        again.properties.headers[JobHeader.rerouted] = .int(tries(delivery) + 1)
+        let (tries, hasQueue) = (tries(delivery), withQueue.contains(subsystemName(delivery)))
+        // Jobs change places while they circle, and gaia.dead keeps the order of a group.
+        let hasGroup = delivery.routingKey.hasPrefix(FleetBroker.orderedPrefix)
+        let canWait = hasGroup ? hasQueue && tries < Self.quickTries : !hasQueue || tries < Self.triesMax
+        guard canWait, var again = DeadLetter(delivery).original else { return nil }
+        again.properties.headers[JobHeader.rerouted] = .int(hasQueue ? tries + 1 : Self.quickTries)
         return again
     }
 
