@@ -187,7 +187,7 @@ limits:
 
 dispatcher:
   # How long a worker may be without its advisory lock before its jobs go to others.
-  grace_ms: 1000
+  # grace_ms: 1000
 
 # Tokens that your application signs for its users (docs/reference/tokens.md).
 jwt:

@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import secrets
+import signal
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -176,6 +177,30 @@ def test_a_worker_without_the_setting_requires_consent(own: Rig) -> None:
     start(own, "worker", GAIA_WORKER_SUBSYSTEMS="usability")
     rating = {"app": "a", "class": "c", "learner": "ann", "lesson": "l", "rating": 3}
     assert own.fleet.type("usability.rate.v1").send(**rating).result(timeout=120) == {"stored": False}
+
+
+def test_a_web_without_the_setting_hides_the_same_types(own: Rig) -> None:
+    own.servers.web(own.processes, free_port(), GAIA_PAGES_HIDDEN_TYPES="gaia")
+    own.sql("select gaia.enqueue(%s, '{\"note\": \"my-diary\"}', 'k')", NOOP)
+    own.servers.web(own.processes, port := free_port())
+    url = f"http://127.0.0.1:{port}"
+    signed_in = urllib3.request(
+        "POST", f"{url}/sign-in", body=f"token={own.servers.token}", headers={"Origin": url}, redirect=False
+    )
+    page = urllib3.request("GET", f"{url}/job?id=gaia/k", headers={"Cookie": signed_in.headers["Set-Cookie"].partition(";")[0]})
+    assert (page.status, b"my-diary" in page.data, b"pages.hidden_types" in page.data) == (200, False, True)
+
+
+def test_a_leader_does_the_duties_of_a_feature_that_others_use(own: Rig) -> None:
+    stop(own.servers.dispatcher)
+    start(own, "dispatcher", GAIA_FEATURES_OFF="pull-workers,sessions")
+    job, first = own.send("plain"), own.worker()
+    own.wait_for("start")
+    os.killpg(first.pid, signal.SIGKILL)
+    own.fixture("shorten_lease('1 second', array(select name from gaia.worker where mode = 'remote'))")
+    own.open()
+    own.worker()
+    job.result(timeout=120)
 
 
 # A queue that nobody reads

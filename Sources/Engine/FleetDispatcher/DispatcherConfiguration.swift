@@ -56,7 +56,8 @@ package struct DispatcherSettings: SettingGroup {
     package static let settings: [Setting<DispatcherSettings>] = [
         .duration(
             "dispatcher.grace_ms", \.grace, 0...60_000,
-            "How long a worker may be without its advisory lock before its jobs go to others."),
+            "How long a worker may be without its advisory lock before its jobs go to others."
+        ).fleetWide,
         .number(
             "retention.succeeded_hours", \.retention.succeededHours, 1...Retention.hoursMax,
             "How long succeeded or cancelled jobs are kept."

@@ -3,6 +3,7 @@ import FleetModel
 import FleetStore
 import Logging
 import PostgresClient
+import Synchronization
 
 /// A task that only the leading dispatcher performs. It runs during one term and ends by cancellation.
 package struct Duty: Sendable {
@@ -26,6 +27,19 @@ package struct Duty: Sendable {
         _ name: String, _ tick: @escaping @Sendable (_ term: Int64) -> PostgresQuery<Duration?>, store: FleetStore
     ) {
         self.init(name) { term in try await store.pool.execute(tick(term)) ?? .seconds(1) }
+    }
+
+    /// The same duty, which does nothing while `isNeeded` is false. It asks every few seconds.
+    package func only(while isNeeded: @escaping @Sendable () async throws -> Bool) -> Duty {
+        let interval = Duration.seconds(5)
+        let neededUntil = Mutex(ContinuousClock.now)
+        return Duty(name, wakeUp: wakeUp) { term in
+            if neededUntil.withLock({ $0 <= .now }) {
+                guard try await isNeeded() else { return interval }
+                neededUntil.withLock { $0 = .now + interval }
+            }
+            return try await round(term)
+        }
     }
 }
 

@@ -19,6 +19,9 @@ actor RescueDuty {
         let (store, record, logger) = (context.store, context.record, context.logger)
         // This dispatcher has not watched the workers since its last term.
         if exchange(&self.term, with: term) != term { watch.interrupted() }
+        watch.grace =
+            context.configuration.shared.fleetWide.number("dispatcher.grace_ms").map { .milliseconds($0) }
+            ?? watch.grace
         let signs: [WorkerLiveness]
         do {
             signs = try await store.workerLiveness()
@@ -68,9 +71,10 @@ package struct WorkerWatch: Sendable {
         var freeSince: ContinuousClock.Instant?
     }
 
-    private let grace: Duration
+    var grace: Duration
+    private let interval: Duration
     /// A lock that was free in two checks counts as free in between, unless the time between the checks was longer than this.
-    private let gapMax: Duration
+    private var gapMax: Duration { max(grace, interval) * 2 }
     private var observations: [WorkerEpoch: Observation] = [:]
     private var checkedAt: ContinuousClock.Instant?
     private var isInterrupted = false
@@ -78,7 +82,7 @@ package struct WorkerWatch: Sendable {
     /// - Parameter interval: the time between two checks.
     package init(grace: Duration, interval: Duration) {
         self.grace = grace
-        gapMax = max(grace, interval) * 2
+        self.interval = interval
     }
 
     /// A check failed or was missed, so locks do not count as free since the last one.

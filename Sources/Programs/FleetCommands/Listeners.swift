@@ -3,6 +3,7 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetObservability
+import FleetPages
 import FleetStore
 import FleetWeb
 import Foundation
@@ -21,7 +22,7 @@ extension FleetConfiguration {
         var configuration = HTTPConfiguration(
             address: address, amqp: try amqp(name), database: try database(name), name: name)
         configuration.settings = settings
-        configuration.shared = shared(giving: features.on.flatMap(\.settings))
+        configuration.shared = shared(giving: [PageSettings.self] + features.on.flatMap(\.settings))
         configuration.jwt = try jwt()
         configuration.site = try siteURL()
         configuration.grants = features.grants

@@ -27,7 +27,7 @@ package struct PageSettings: SettingGroup {
             let names = SettingDescription.parts(of: text)
             for name in names where !JobType.isSubsystem(name) { _ = try JobType(validating: name) }
             return names
-        },
+        }.fleetWide,
         .value(
             "pages.trace_url", \.traceURL, example: "http://localhost:16686/trace/TRACE",
             "The address of a trace in your tracing tool. TRACE stands for its id."
@@ -58,6 +58,19 @@ package struct PageSettings: SettingGroup {
         .duration(
             "pages.timeout_ms", \.timeout, 100...120_000, "The time limit for each database query of a page."),
     ]
+
+    /// The same settings, which also hide the types that the fleet hides now.
+    package func following(_ fleet: FleetWideSettings) -> PageSettings {
+        var settings = self
+        do {
+            settings.hiddenTypes += try fleet.applied(to: PageSettings()).hiddenTypes.filter {
+                !hiddenTypes.contains($0)
+            }
+        } catch {
+            settings.hiddenTypes = ["all"]
+        }
+        return settings
+    }
 
     /// What a caller can see of jobs.
     ///

@@ -22,7 +22,9 @@ package final class Site: Pages, Service {
     private static let formBytesMax = 256 << 10
     private static let signInBytesMax = 8 << 10
 
-    package let settings: PageSettings
+    package var settings: PageSettings { ownSettings.following(fleet) }
+    private let ownSettings: PageSettings
+    private let fleet: FleetWideSettings
     package let pool: OnDemand<PostgresPool>
     package let parts: [PagePart]
     /// Nil if no feature gives events to pages.
@@ -44,7 +46,7 @@ package final class Site: Pages, Service {
         privateTypes: [String], provider: OpenIDProvider?, logger: Logger
     ) throws {
         self.privateTypes = privateTypes
-        (self.settings, self.parts, self.logger) = (settings, parts, logger)
+        (ownSettings, fleet, self.parts, self.logger) = (settings, http.shared.fleetWide, parts, logger)
         // The feature that has the start page comes first in the menu.
         func hasStart(_ part: PagePart) -> Bool { part.routes.contains { $0.path == "/" } }
         routes =

@@ -33,5 +33,6 @@ package final class FleetWideSettings: Sendable {
         return group
     }
 
-    func number(_ key: String) -> Int? { texts.withLock { $0[key] }.flatMap { Int($0) } }
+    /// The fleet's value of a setting that is a number.
+    package func number(_ key: String) -> Int? { texts.withLock { $0[key] }.flatMap { Int($0) } }
 }

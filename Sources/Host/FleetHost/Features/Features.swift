@@ -176,8 +176,23 @@ package struct Features: Sendable {
     /// For ``HTTPService``.
     package var webParts: [(WebContext) throws -> (any WebPart)?] { on.map { feature in { try feature.web($0) } } }
 
+    /// Other processes can use a feature that this one has off. So the ledger decides whether its duties run.
     package func duties(_ settings: FleetConfiguration) -> @Sendable (DutyContext) throws -> [Duty] {
-        { context in try on.flatMap { try $0.duties(context, settings: settings) } }
+        { context in
+            try all.flatMap { feature in
+                let duties = try feature.duties(context, settings: settings)
+                return isOn(feature.name)
+                    ? duties : duties.map { $0.only { try await Self.isInUse(feature, context.store) } }
+            }
+        }
+    }
+
+    /// Whether the database has its tables, and workers run the jobs that its duties enqueue.
+    private static func isInUse(_ feature: any Feature, _ store: FleetStore) async throws -> Bool {
+        guard let schema = feature.schema, try await !store.schemaStatus([schema]).needsMigration else { return false }
+        if feature.subsystems.isEmpty { return true }
+        let served = Set(try await store.workers().filter { $0.state != "gone" }.flatMap(\.subsystems))
+        return feature.subsystems.allSatisfy { served.contains($0.name) }
     }
 }
 

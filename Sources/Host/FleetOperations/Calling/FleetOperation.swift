@@ -200,7 +200,7 @@ extension FleetConfiguration {
     package func access(of caller: Caller, isPage: Bool = false) -> JobAccess {
         var pages = PageSettings()
         // The process has checked these settings when it started.
-        do { pages = try settings(PageSettings.self) } catch { pages.hiddenTypes = ["all"] }
+        do { pages = try settings(PageSettings.self).following(shared.fleetWide) } catch { pages.hiddenTypes = ["all"] }
         var access = pages.access(of: caller, privateTypes: features.all.flatMap(\.privateTypes), isPage: isPage)
         access.internalTypes = features.all.flatMap(\.internalTypes)
         access.keyPrefix = caller.user.map { _ in caller.ownKey("") }
