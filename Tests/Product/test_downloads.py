@@ -33,7 +33,7 @@ def replace_worker(rig: CredentialRig, how: signal.Signals) -> None:
 
 
 def hidden_files(rig: CredentialRig) -> list[str]:
-    files = (str(path) for path in (rig.folder / "data").rglob("*") if path.is_file() and path.name != ".gaia-root")
+    files = (str(path) for path in (rig.folder / "data").rglob("*") if path.is_file() and not path.name.startswith(".gaia-root"))
     return [path for path in files if "/.gaia" in path]
 
 

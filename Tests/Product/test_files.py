@@ -86,7 +86,7 @@ def finished(process: Process, given: bytes = b"", status: int = 0) -> bytes:
 
 def unfinished(rig: Rig) -> list[Path]:
     files = (rig.folder.parent / "data").rglob("*")
-    return [file for file in files if ".gaia-" in str(file) and file.name != ".gaia-root" and file.is_file()]
+    return [file for file in files if ".gaia-" in str(file) and not file.name.startswith(".gaia-root") and file.is_file()]
 
 
 @pytest.mark.parametrize("is_remote", [False, True])

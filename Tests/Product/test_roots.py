@@ -318,7 +318,7 @@ def test_no_write_stays_after_its_job_has_ended(fleet: Fleet, kind: str, request
 
     def files() -> list[str]:
         found = bucket.files() if bucket else [str(path) for path in data.rglob("*") if path.is_file()]
-        return [name for name in found if not name.endswith(".gaia-root")]
+        return [name for name in found if ".gaia-root" not in name]
 
     def writes() -> int:
         return sum(name.endswith("/record") if bucket else ".gaia-unfinished/" in name for name in files())

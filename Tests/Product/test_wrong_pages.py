@@ -141,7 +141,9 @@ def test_the_database_has_no_readable_sign_in_and_only_its_key_opens_one(shop: S
     shop.servers.fixture("add_sign_in('copy', %s)", shop.stored("secret"))
     assert shop.visit("/inline", page={"sign_in": "copy"}) == ["browser.sign-in-key"]
 
+    # Jobs would wait for a key that the fleet knows.
     shop.use_key("")
+    shop.servers.fixture("lose_roots()")
     assert shop.visit("/inline", page={"sign_in": "old"}) == []
     shop.site.requests.clear()
     assert shop.sign_in("other") == shop.visit("/inline", page={"sign_in": "secret"}) == ["browser.sign-in-key"]

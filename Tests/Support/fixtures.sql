@@ -167,7 +167,14 @@ create or replace function fixture.lose_dependencies() returns void language sql
 create or replace function fixture.lose_discard_list() returns void language sql as $$ delete from gaia.discarded_job $$;
 create or replace function fixture.lose_schedules() returns void language sql as $$ delete from gaia.cron $$;
 create or replace function fixture.lose_pauses() returns void language sql as $$ delete from gaia.pause $$;
-create or replace function fixture.lose_roots() returns void language sql as $$ delete from gaia.root $$;
+create or replace function fixture.lose_roots() returns void language plpgsql as $$
+begin
+    delete from gaia.root;
+    -- The database of release 0.1.0 has no such table.
+    if to_regclass('gaia.resource') is not null then
+        delete from gaia.resource;
+    end if;
+end $$;
 
 -- Jobs are seeded. For many, select from generate_series --------------------------------------------------------------------------------
 

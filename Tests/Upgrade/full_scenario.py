@@ -85,7 +85,8 @@ class FullScenario(Scenario):
         aged = "finished_at = finished_at - interval '1 hour', kept_from = kept_from - interval '1 hour'"
         self.sql(f"update gaia.job set {aged} where subsystem = 'trip' returning key")
         (self.folder / "data").mkdir()
-        worker = self.swift_worker(GAIA_FILE_ROOTS=f"data={self.folder / 'data'}", GAIA_USABILITY_METRICS="false")
+        roots = f"data={self.folder / 'data'}"
+        worker = self.swift_worker(GAIA_FILE_ROOTS=roots, GAIA_BROWSER_SIGN_IN_KEY="k" * 32, GAIA_USABILITY_METRICS="false")
         self.gaia("usability", "consent", "add", "ada")
         event = {"id": "e0", "at": datetime.now(UTC).isoformat(), "kind": "correct", "class": "8a", "learner": "ada"}
         event |= {"lesson": "sums", "item": "1", "title": "1 + 1"}

@@ -1,10 +1,12 @@
 import FleetModel
+import FleetWorker
 import RootedFiles
 import Roots
 
-/// Shows the roots of the built-in subsystems to their worker.
-struct BuiltInRoots: WorkerRoots {
+/// Shows the roots and resources of the built-in subsystems to their worker.
+struct BuiltInRoots: ComparedSettings {
     let roots: Roots
+    let resources: [String: String]
 
     var subsystems: Set<String> { Set(BuiltInSubsystem.allCases.map(\.rawValue)) }
 
@@ -25,6 +27,28 @@ struct BuiltInRoots: WorkerRoots {
 
     func identity(of root: String) async throws -> String? {
         try await roots.fingerprint(of: roots.root(of: RootedPath("\(root):")))
+    }
+
+    func evidence(in root: String) async throws -> RootEvidence {
+        let files = try await roots.proofFiles(of: root)
+        return RootEvidence(
+            place: files.place, lines: files.lines, hasCopyMark: files.copyMark != nil, isCopy: files.isCopy)
+    }
+
+    func write(_ lines: [[String]], in root: String) async throws -> Bool {
+        try await isPermitted { try await roots.setProofLines(lines, of: root) }
+    }
+
+    func setCopyMark(_ challenge: String?, in root: String) async throws {
+        _ = try await isPermitted { try await roots.setCopyMark(challenge, of: root) }
+    }
+
+    /// A root can be read-only without `:ro`.
+    private func isPermitted(_ write: () async throws -> Void) async throws -> Bool {
+        do { try await write() } catch let error as FileError where [.denied, .readOnly].contains(error.reason) {
+            return false
+        }
+        return true
     }
 
     func exclude(_ names: Set<String>) { roots.exclude(names) }

@@ -97,9 +97,10 @@ extension SubsystemFactory {
 /// The roots and threads of the file subsystem. The others write with them, so they are closed last.
 private struct SharedFiles: Subsystem, RootOwner {
     let files: FileSubsystem
+    let resources: [String: String]
 
     var definitions: [JobDefinition] { [] }
-    var workerRoots: (any WorkerRoots)? { BuiltInRoots(roots: files.roots) }
+    var workerRoots: (any WorkerRoots)? { BuiltInRoots(roots: files.roots, resources: resources) }
     func close() async { await files.close() }
 }
 
@@ -114,7 +115,9 @@ extension SubsystemFactory.Context {
     fileprivate func files() throws -> FileSubsystem {
         do {
             return try shared {
-                SharedFiles(files: try FileSubsystem(try settings.fileSettings(), metrics: metrics))
+                SharedFiles(
+                    files: try FileSubsystem(try settings.fileSettings(), metrics: metrics),
+                    resources: runsJobs ? settings.resources : [:])
             }.files
         } catch let error as FileError {
             throw ConfigurationError("file.roots", "\(error)")

@@ -220,9 +220,20 @@ final class BucketRoot: Root {
         }
     }
 
-    func identity() async throws -> [UInt8]? {
-        try await explaining(top) { try await bucket.get(prefix + HiddenName.identity)?.content }
+    func identity() async throws -> [UInt8]? { try await hiddenFile(HiddenName.identity) }
+
+    func hiddenFile(_ name: String) async throws -> [UInt8]? {
+        try await explaining(top) { try await bucket.get(prefix + name)?.content }
     }
+
+    func setHiddenFile(_ name: String, to content: [UInt8]?) async throws {
+        try await explaining(top) {
+            guard let content else { return try await bucket.delete(prefix + name) }
+            try await bucket.put(prefix + name, content)
+        }
+    }
+
+    func place() -> String { "" }
 
     func setIdentityIfAbsent(_ content: [UInt8]) async throws {
         try await explaining(top) {

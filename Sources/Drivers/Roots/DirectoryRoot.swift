@@ -94,24 +94,51 @@ struct DirectoryRoot: Root {
     func identity() async throws -> [UInt8]? {
         try await threads.run { () throws(FileError) -> [UInt8]? in
             try directories.reopen(root)
-            do throws(FileError) {
-                return try directories.file(top.appending(HiddenName.identity)).read(at: 0, count: 4_096)
-            } catch  where error.reason == .notFound {
-                return nil
-            }
+            return try readHidden(HiddenName.identity)
         }
     }
 
     func setIdentityIfAbsent(_ content: [UInt8]) async throws {
+        try await threads.run { try createHidden(HiddenName.identity, content) }
+    }
+
+    func hiddenFile(_ name: String) async throws -> [UInt8]? { try await threads.run { try readHidden(name) } }
+
+    func setHiddenFile(_ name: String, to content: [UInt8]?) async throws {
         try await threads.run {
-            var file = try AtomicFile.open(
-                HiddenName.identity, in: try directories.directory(top, for: .writing),
-                writer: FileWriter(key: randomDigits(), token: 1), access: .mode(0o644))
-            try content.withUnsafeBytes { try file.write($0) }
-            try file.sync()
-            // Another process can have been faster.
-            do throws(FileError) { try file.commit(.absent) } catch { if error.reason != .exists { throw error } }
+            let directory = try directories.directory(top, for: .writing)
+            guard let content else { return try directory.removeIfPresent(name) }
+            // `AtomicFile` would keep the owner of the old file, which a worker with another user cannot do.
+            let fresh = "\(name)-\(randomDigits())"
+            try createHidden(fresh, content)
+            do throws(FileError) { try directory.rename(fresh, to: directory, name, replacing: true) } catch {
+                try directory.removeIfPresent(fresh)
+                throw error
+            }
         }
+    }
+
+    func place() async throws -> String {
+        try await threads.run { try directories.status(top).map { "\($0.device) \($0.inode)" } ?? "" }
+    }
+
+    private func readHidden(_ name: String) throws(FileError) -> [UInt8]? {
+        do throws(FileError) {
+            let file = try directories.file(top.appending(name))
+            return try file.read(at: 0, count: Int(min(try file.status().bytes + 1, 1 << 20)))
+        } catch  where error.reason == .notFound {
+            return nil
+        }
+    }
+
+    private func createHidden(_ name: String, _ content: [UInt8]) throws {
+        var file = try AtomicFile.open(
+            name, in: try directories.directory(top, for: .writing),
+            writer: FileWriter(key: randomDigits(), token: 1), access: .mode(0o644))
+        try content.withUnsafeBytes { try file.write($0) }
+        try file.sync()
+        // Another process can have been faster.
+        do throws(FileError) { try file.commit(.absent) } catch { if error.reason != .exists { throw error } }
     }
 }
 

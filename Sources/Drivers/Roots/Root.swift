@@ -22,6 +22,12 @@ protocol Root: Sendable {
 
     func identity() async throws -> [UInt8]?
     func setIdentityIfAbsent(_ content: [UInt8]) async throws
+    /// Reads one of the fleet's own files at the top. Nil if it does not exist.
+    func hiddenFile(_ name: String) async throws -> [UInt8]?
+    /// Replaces such a file in one step. Nil removes it.
+    func setHiddenFile(_ name: String, to content: [UInt8]?) async throws
+    /// Changes when another directory takes the root's place on this machine.
+    func place() async throws -> String
     /// - Parameter after: `next` of the call before.
     func unfinishedWrites(after: String?, limit: Int) async throws -> (writes: [UnfinishedWrite], next: String?)
 }

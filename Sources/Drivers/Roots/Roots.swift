@@ -12,8 +12,9 @@ import Synchronization
 ///                   └──▶ FileSink: a file that is invisible until its commit
 /// ```
 ///
-/// Each root has two hidden entries. `.gaia-root` has its identity. `.gaia-unfinished` has a record of each write that has begun and
-/// not ended: with it the next attempt of a job resumes the write, and ``sweep(_:unknownAfter:hasEnded:)`` finds what a crash left.
+/// Each root has hidden entries. `.gaia-root` has its identity, and ``ProofFiles`` tell it from its copies.
+/// `.gaia-unfinished` has a record of each write that has begun and not ended:
+/// with it the next attempt of a job resumes the write, and ``sweep(_:unknownAfter:hasEnded:)`` finds what a crash left.
 package final class Roots: Sendable {
     /// In the order of the setting.
     package let roots: [FileRoot]
@@ -66,7 +67,8 @@ package final class Roots: Sendable {
             .otherRoot, "\(path)", "is in a root that this worker does not share with the fleet; see: gaia root list")
     }
 
-    private func anyBackend(of path: RootedPath) throws(FileError) -> any Root {
+    /// Also of a root that is excluded.
+    func anyBackend(of path: RootedPath) throws(FileError) -> any Root {
         guard let backend = backends[path.root] else { throw FileError(unknownRootOf: path, among: roots) }
         return backend
     }
@@ -130,6 +132,8 @@ package final class Roots: Sendable {
 /// The fleet's own entries at the top of a root.
 enum HiddenName {
     static let identity = RootedFiles.reservedPrefix + "root"
+    static let challenges = identity + "-workers"
+    static let copyMark = identity + "-copy"
     static let unfinished = RootedFiles.reservedPrefix + "unfinished"
 }
 

@@ -100,6 +100,7 @@ package struct Schema: Sendable {
             Text.migration_2_role_ids_sql,
             Text.migration_3_people_sql,
             Text.migration_4_settings_sql,
+            Text.migration_5_sharing_sql,
         ]
         return Schema(
             name: "engine", tables: tables.joined(separator: "\n"), migrations: migrations, functions: functions)

@@ -4,15 +4,15 @@ import Logging
 import Synchronization
 import SystemThreads
 
-/// Keeps a worker from the jobs of roots that it does not share with the fleet, and sweeps those that it shares.
+/// Keeps a worker from the jobs that need a root, a credential, a command or a key that it lacks. It also sweeps the roots that it shares.
 ///
 /// ```
-///  identity ── every 5 s ──▶ gaia.report_roots ──▶ the roots that this worker lacks
+///  identities, proofs and resources ── every 5 s ──▶ ledger ──▶ what the fleet has, and this worker lacks
 ///
-///  a job that needs one:  its message ──▶ backlog ──▶ picked here, once ──▶ gaia.leave ──▶ picked by a worker that has the root
+///  a job that needs one:  its message ──▶ backlog ──▶ picked here, once ──▶ gaia.leave ──▶ picked by a worker that has it
 /// ```
 ///
-/// The job is never claimed here, so it uses no attempt. A worker that lacks no root does not look at payloads at all.
+/// The job is never claimed here, so it uses no attempt. A worker that lacks nothing does not look at payloads when they arrive.
 final class RootWatch: Sendable {
     private struct State {
         var reports: [String: RootReport] = [:]
@@ -21,6 +21,8 @@ final class RootWatch: Sendable {
         var comparisons: [RootComparison] = []
         /// Each is a ``RootNeed``.
         var lacking: Set<String> = []
+        /// Each is a ``ResourceNeed``.
+        var lackingResources: Set<String> = []
     }
 
     /// How often the identities are read, and how often after a failure.
@@ -31,16 +33,32 @@ final class RootWatch: Sendable {
     static let sweepInterval: Duration = .seconds(10)
     private static let sweepLimit: Duration = .seconds(120)
 
+    /// The pauses between the comparisons of a worker that waits for its proof.
+    private static let proofPauses: [Duration] = [10, 20, 40, 80, 150, 300, 400, 500, 500, 1_000, 1_000, 1_000].map {
+        .milliseconds($0)
+    }
+
     /// Notify it to compare the roots again now.
-    let changed = AsyncSignal()
-    private let roots: any WorkerRoots
+    private let changed = AsyncSignal()
+    private let roots: any ComparedSettings
+    private let proofs: RootProofs
     private let descriptions: [RootDescription]
     private let marks: [JobType: PayloadMarks]
+    /// The types whose handlers use the resources that their payloads name. Other handlers can only pass such a name on.
+    private let typesWithResources: Set<JobType>
     private let store: FleetStore
     private let logger: Logger
     private let state = Mutex(State())
 
-    init(_ roots: any WorkerRoots, definitions: [JobDefinition], store: FleetStore, logger: Logger) {
+    init(_ roots: any ComparedSettings, definitions: [JobDefinition], store: FleetStore, logger: Logger) {
+        proofs = RootProofs(roots, store: store)
+        let formats = JSONSchema.Mark.allCases.filter { $0.resource(named: "") != nil }.map(\.rawValue)
+        let own = definitions.filter { roots.subsystems.contains($0.type.subsystem) }
+        typesWithResources = Set(
+            own.filter { definition in
+                let schema = JobTypeRecord(definition).schema
+                return formats.contains { schema.contains($0) }
+            }.map(\.type))
         (self.roots, self.store, self.logger, descriptions) = (roots, store, logger, roots.descriptions)
         // `try?`: this program has just written the schema, so it is valid JSON.
         marks = definitions.reduce(into: [:]) { $0[$1.type] = try? PayloadMarks(schemas: [JobTypeRecord($1).schema]) }
@@ -48,14 +66,35 @@ final class RootWatch: Sendable {
 
     // MARK: Jobs
 
-    var lacking: Set<String> { state.withLock(\.lacking) }
+    var lacking: Set<String> { state.withLock { $0.lacking.union($0.lackingResources) } }
 
-    /// The roots of a job that this worker must leave to others. Nil if it can run the job.
+    /// The roots and resources of a job that this worker must leave to others. Nil if it can run the job.
     func rootsIfLacking(for arrival: Arrival) -> Set<String>? {
         let lacking = lacking
         if lacking.isEmpty { return nil }
         let needed = neededRoots(of: arrival)
-        return needed.isDisjoint(with: lacking) ? nil : needed
+        let resources = neededResources(of: arrival)
+        if needed.isDisjoint(with: lacking), resources.isDisjoint(with: lacking) { return nil }
+        // A name that the fleet does not know is left out, as for roots.
+        return needed.union(resources.filter { lacking.contains($0) || roots.resources[$0] != nil })
+    }
+
+    /// Whether the worker must hand back a job that it has claimed. It can have lost a root while the job waited for a slot. Or another
+    /// worker has only just reported what the job names, so we ask the ledger before the handler refuses that name.
+    func mustLeave(_ arrival: Arrival) async -> Bool {
+        if rootsIfLacking(for: arrival) != nil { return true }
+        let missing = neededResources(of: arrival).filter { roots.resources[$0] == nil }
+        if missing.isEmpty { return false }
+        // `try?`: without an answer, the job gets another delivery. The pool logs outages.
+        guard let lacking = try? await store.lacking(with: roots.resources, reportedBy: nil) else { return true }
+        state.withLock { $0.lackingResources.formUnion(lacking) }
+        return !missing.isDisjoint(with: lacking)
+    }
+
+    private func neededResources(of arrival: Arrival) -> Set<String> {
+        guard typesWithResources.contains(arrival.job.type) else { return [] }
+        let names = marks[arrival.job.type]?.names(in: RawJSON(unchecked: arrival.payload)) ?? []
+        return Set(names.compactMap { $0.mark.resource(named: $0.text) })
     }
 
     /// A root that the fleet does not know is left out. No worker could do better, so the handler reports it.
@@ -81,7 +120,7 @@ final class RootWatch: Sendable {
             let report = await read(root)
             let isReplaced = state.withLock { state in
                 guard report.problem == nil else { return false }
-                if report.identity != state.reports[root.name]?.identity { state.lacking.insert(root.name) }
+                if report.hasOtherStorage(than: state.reports[root.name]) { state.lacking.insert(root.name) }
                 return state.lacking.contains(root.name)
             }
             if isReplaced {
@@ -103,43 +142,73 @@ final class RootWatch: Sendable {
         return switch root.state {
         case .different: "the root '\(root.name)' is not that of the fleet. \(consequence)"
         case .unreadable: "the root '\(root.name)' cannot be read: \(report?.problem ?? ""). \(consequence)"
+        case .unproved: "the root '\(root.name)' waits for another worker to prove that they share it. \(consequence)"
         case .same, .local, .absent, .readOnly: nil
         }
     }
 
     // MARK: Comparing
 
-    /// Reads all identities, and compares them with those of the fleet.
+    /// Compares the roots again, unless the notification is for the keeper and that is another worker.
+    func handleNotification(_ payload: String) {
+        if payload.isEmpty || proofs.has(challenge: payload) { changed.notify() }
+    }
+
+    /// Compares the roots and resources with those of the fleet. If the worker needs a proof, it waits some seconds for it.
     ///
-    /// - Returns: whether the worker has a root now that it has lacked.
+    /// - Returns: whether the worker has something now that it has lacked.
     @discardableResult
     func compare(as worker: Int64) async throws -> Bool {
+        let before = state.withLock(\.comparisons)
+        let resources = try await store.lacking(with: roots.resources, reportedBy: worker)
+        var lacked = state.withLock { $0.lacking.union(exchange(&$0.lackingResources, with: resources)) }
+        for pause in Self.proofPauses {
+            let comparisons = try await compareRoots(as: worker)
+            lacked.formUnion(lacking)
+            var mustRepeat = false
+            for root in comparisons {
+                do {
+                    if try await limited(to: Self.readLimit, { try await self.proofs.act(on: root) }) {
+                        mustRepeat = true
+                    }
+                } catch {
+                    try Task.checkCancellation()
+                    logger.warning("the proof of the root '\(root.name)' cannot be written now: \(error)")
+                }
+            }
+            if mustRepeat { continue }
+            guard comparisons.contains(where: { $0.state == .unproved }) else { break }
+            try await Task.sleep(for: pause)
+        }
+        let (comparisons, reports) = state.withLock { ($0.comparisons, $0.reports) }
+        for root in comparisons {
+            let earlier = before.first { $0.name == root.name }?.state
+            if earlier == root.state { continue }
+            if let problem = Self.problem(root, reports[root.name]) {
+                logger.warning("\(problem)")
+            } else if earlier?.isUsable == false, root.state.isUsable {
+                logger.notice("the root '\(root.name)' is that of the fleet now")
+            }
+        }
+        return !lacked.isSubset(of: lacking)
+    }
+
+    private func compareRoots(as worker: Int64) async throws -> [RootComparison] {
         await withDiscardingTaskGroup { group in
             for root in descriptions { group.addTask { self.note(await self.read(root)) } }
         }
         try Task.checkCancellation()
         let reports = state.withLock(\.reports)
         let comparisons = try await store.report(descriptions.compactMap { reports[$0.name] }, by: worker)
-        let lacking = Set(comparisons.compactMap(\.lacks))
-        roots.exclude(Set(comparisons.filter { $0.state == .different }.map(\.name)))
-        let (before, lackedBefore) = state.withLock {
-            (exchange(&$0.comparisons, with: comparisons), exchange(&$0.lacking, with: lacking))
-        }
-        for root in comparisons where before.first(where: { $0.name == root.name })?.state != root.state {
-            if let problem = Self.problem(root, reports[root.name]) {
-                logger.warning("\(problem)")
-            } else if lackedBefore.contains(root.name), root.state.isUsable {
-                logger.notice("the root '\(root.name)' is that of the fleet now")
-            }
-        }
-        return !lackedBefore.isSubset(of: lacking)
+        roots.exclude(Set(comparisons.filter { [.different, .unproved].contains($0.state) }.map(\.name)))
+        state.withLock { ($0.comparisons, $0.lacking) = (comparisons, Set(comparisons.compactMap(\.lacks))) }
+        return comparisons
     }
 
     private func read(_ root: RootDescription) async -> RootReport {
         if root.isLocal { return RootReport(root, identity: nil) }
         do {
-            let identity = try await limited(to: Self.readLimit) { try await self.roots.identity(of: root.name) }
-            return RootReport(root, identity: identity)
+            return try await limited(to: Self.readLimit) { try await self.proofs.read(root) }
         } catch {
             return RootReport(root, identity: nil, problem: "\(error)")
         }
@@ -154,7 +223,7 @@ final class RootWatch: Sendable {
             }
             let before = state.reports.updateValue(report, forKey: report.name)
             // Until the ledger has compared the new storage, no job must start on it.
-            if let before, before.identity != report.identity { state.lacking.insert(report.name) }
+            if before != nil, report.hasOtherStorage(than: before) { state.lacking.insert(report.name) }
         }
     }
 
@@ -163,11 +232,14 @@ final class RootWatch: Sendable {
     /// - Parameter onGain: called when the worker can run jobs that it has left to others.
     func follow(as worker: Int64, onGain: () -> Void) async {
         while true {
+            // A comparison can fail after it has changed what the worker lacks.
+            let lacked = lacking
             await changed.wait(atMost: state.withLock(\.failing).isEmpty ? Self.interval : Self.retryInterval)
             if Task.isCancelled { return }
             do {
                 if try await compare(as: worker) { onGain() }
             } catch {
+                if !lacked.isSubset(of: lacking) { onGain() }
                 // Compare again in the next round. The pool logs outages.
                 logger.debug("the roots could not be compared: \(error)")
             }
@@ -227,6 +299,24 @@ final class RootWatch: Sendable {
             defer { group.cancelAll() }
             guard let value = try await group.next() else { throw CancellationError() }
             return value
+        }
+    }
+}
+
+extension RootReport {
+    fileprivate func hasOtherStorage(than other: RootReport?) -> Bool {
+        identity != other?.identity || challenge != other?.challenge
+    }
+}
+
+extension JSONSchema.Mark {
+    /// The ``ResourceNeed`` of a job that has a string with this mark.
+    fileprivate func resource(named name: String) -> String? {
+        switch self {
+        case .credential: ResourceNeed.credential.named(name)
+        case .command: ResourceNeed.command.named(name)
+        case .usedSignIn, .savedSignIn: ResourceNeed.signInKey
+        case .readPath, .writePath: nil
         }
     }
 }

@@ -185,7 +185,7 @@ public final class Worker: Service {
         markedNames = MarkedNameCheck(definitions, store: store)
         steps = StepStore(store, shared: configuration.shared)
         limits = LimitClient(store: store, worker: configuration.name, logger: logger)
-        roots = owned.compactMap { ($0 as? any RootOwner)?.workerRoots }.first.map { [store] in
+        roots = owned.compactMap { ($0 as? any RootOwner)?.workerRoots as? any ComparedSettings }.first.map { [store] in
             RootWatch($0, definitions: definitions, store: store, logger: logger)
         }
     }

@@ -135,8 +135,7 @@ extension Worker {
     private func execute(_ run: Run, on watch: ChildTaskWatch) async -> Outcome {
         let (arrival, ownership) = (run.arrival, run.ownership)
         configuration.fault?.reach(.running, CollectionOfOne(arrival.job.key))
-        // The worker can have lost a root while the job waited here for a slot.
-        if roots?.rootsIfLacking(for: arrival) != nil { return .handedBack }
+        if await roots?.mustLeave(arrival) == true { return .handedBack }
         do {
             if let failure = try await markedNames.failure(of: run) { return Outcome(error: failure, of: arrival.run) }
         } catch {

@@ -36,7 +36,7 @@ extension Worker {
                     case .message(FleetStore.backlogChannel, let subsystem):
                         if self.subsystems.contains(subsystem) { self.feed(.backlogChanged(subsystem)) }
                     case .message(FleetStore.reportChannel, _): self.feed(.reportRequested)
-                    case .message(FleetStore.rootsChannel, _): self.roots?.changed.notify()
+                    case .message(FleetStore.rootsChannel, let payload): self.roots?.handleNotification(payload)
                     case .message(lockChannel, _): self.locks.handle(notification)
                     case .message(_, let payload): wakeUp.notify(repeating: payload == FleetStore.morePayload)
                     // Notifications may have been missed.

@@ -68,10 +68,10 @@ final class FleetFiles: Sendable {
         let found: String?
         do {
             found = try await roots.fingerprint(of: root)
+            if found == expected, try await !roots.proofFiles(of: name).isCopy { return roots }
         } catch let error as FileError where error.reason != .storeUnavailable {
             throw cannotOpen(name, error)
         }
-        if found == expected { return roots }
         guard found != nil else {
             throw missing(
                 "finds no identity in the root '\(name)'; it needs the workers' directory, and permission to read it")

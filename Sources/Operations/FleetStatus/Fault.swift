@@ -163,7 +163,9 @@ extension Fault {
         "root-unreadable", .error, "A worker cannot read one of its roots, so it runs none of that root's jobs.",
         hasAlarm: true)
     package static let rootUnserved = Fault(
-        "root-unserved", .error, "Jobs wait for a root that no live worker for their type has.", hasAlarm: true)
+        "root-unserved", .error,
+        "Jobs wait for a root, a credential, a command or a key that no live worker for their type has.", hasAlarm: true
+    )
     package static let webAbsent = Fault(
         "web-absent", .error, "A subsystem that gaia web serves has jobs in its queue, but no gaia web takes them.",
         hasAlarm: true)

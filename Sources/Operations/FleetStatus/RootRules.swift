@@ -1,7 +1,7 @@
 import FleetModel
 import FleetStore
 
-/// The rules that decide whether all workers mean the same storage by a root.
+/// The rules that decide whether all workers mean the same storage by a root, and whether a worker has what waiting jobs name.
 extension Rules {
     func roots() {
         guard let ledger else { return }
@@ -24,7 +24,9 @@ extension Rules {
             let lack = RootRecord.lack(of: backlog.unservedRoots, among: ledger.rootWorkers)
             add(
                 .bad, "Jobs wait in the backlog of \(name), but no live worker for them \(lack).",
-                RootRecord.adviceForWaitingJobs, command: "see gaia root list",
+                RootRecord.advice(for: backlog.unservedRoots),
+                command: backlog.unservedRoots.contains { ResourceNeed.parts(of: $0) == nil }
+                    ? "see gaia root list" : "",
                 link: .init("Show the backlog", "/backlog"), fault: .rootUnserved, place: "backlog \(name)")
         }
     }
@@ -32,10 +34,31 @@ extension Rules {
 
 extension RootRecord {
     private static let guide = "docs/how-to/sharing-files.md"
-    static let adviceForWaitingJobs = "start a worker that has it in file.roots, without :ro if jobs write (\(guide))"
 
-    /// Completes "no live worker", for jobs with these needs (``RootNeed``).
+    /// What to do for jobs that wait with these needs.
+    static func advice(for needs: [String]) -> String {
+        let places = Set(
+            needs.map { need in
+                switch ResourceNeed.parts(of: need)?.kind {
+                case nil: "in file.roots, without :ro if jobs write (\(guide))"
+                case .credential: "in worker.credentials"
+                case .command: "in process.commands"
+                case .setting: "with the same value as the other workers have had"
+                }
+            })
+        return "start a worker that has it \(places.sorted().joined(separator: ", and "))"
+    }
+
+    /// Completes "no live worker", for jobs with these needs (``RootNeed`` and ``ResourceNeed``).
     static func lack(of needs: [String], among groups: [RootWorkers]) -> String {
+        let resources = needs.compactMap(ResourceNeed.parts).map { "the \($0.kind.rawValue) \($0.name)" }
+        let roots = needs.filter { ResourceNeed.parts(of: $0) == nil }
+        var parts = roots.isEmpty ? [] : [lack(ofRoots: roots, among: groups)]
+        if !resources.isEmpty { parts.append("has \(Format.list(resources))") }
+        return parts.joined(separator: " and ")
+    }
+
+    private static func lack(ofRoots needs: [String], among groups: [RootWorkers]) -> String {
         let isWriting = groups.contains { $0.state == .readOnly && needs.contains(RootNeed.writing($0.root)) }
         let names = RootNeed.roots(of: isWriting ? needs.filter { $0 != $0.rootOfPath } : needs)
         return
@@ -58,8 +81,9 @@ extension RootRecord {
     func difference(among groups: [RootWorkers]) -> (text: String, remedy: Remedy)? {
         let others = groups.filter { $0.root == name && $0.state == .different }
         guard let first = others.first, let example = first.names.first else { return nil }
+        let relation = identity != nil && first.identity == identity ? "a copy of" : "not the same storage as"
         let text =
-            "The root \(name) of \(others.workers) (\(first.location ?? "")) is not the same storage as the fleet's "
+            "The root \(name) of \(others.workers) (\(first.location ?? "")) is \(relation) the fleet's "
             + "(\(location)), so its jobs are left to other workers."
         let share =
             "share the root: give all workers the same bucket (\(name)=s3://BUCKET/PREFIX), or mount the same volume; "
@@ -96,10 +120,10 @@ extension [RootWorkers] {
 }
 
 extension JobExplainer {
-    /// For a ready job whose roots no live worker of its type has.
+    /// For a ready job whose roots or resources no live worker of its type has.
     func lacking(_ names: [String], type: String) async throws -> Verdict {
         let (roots, groups) = (
-            try await store.roots().filter { names.contains($0.name) }, try await store.rootWorkers()
+            try await store.roots().filter { names.map(\.rootOfPath).contains($0.name) }, try await store.rootWorkers()
         )
         let start =
             "It is ready in the backlog, but no live worker for \(type) \(RootRecord.lack(of: names, among: groups))."
@@ -107,7 +131,7 @@ extension JobExplainer {
         let cause =
             written.compactMap { $0.readOnlyUse(among: groups) }.first
             ?? roots.compactMap { $0.difference(among: groups) ?? $0.unreadability(among: groups) }.first
-        let remedy = cause?.remedy ?? Remedy(RootRecord.adviceForWaitingJobs)
+        let remedy = cause?.remedy ?? Remedy(RootRecord.advice(for: names))
         let advice = "To go on, \(namesCommands ? remedy.description : remedy.advice)"
         return ("no-root", Self.joined([start, cause?.text ?? "", advice]))
     }

@@ -16,8 +16,9 @@ struct RootCommand: AsyncParsableCommand {
             commandName: "list", abstract: "List the roots, and which workers have them.",
             discussion: """
                 The first line of a root is what the fleet has recorded. Workers run its jobs if their STATE is 'same' or \
-                'local'. The others leave those jobs to them: 'different' is another directory or bucket, 'unreadable' does not \
-                answer, and 'absent' is not in the worker's file.roots. A worker with 'read-only' leaves only the jobs that write.
+                'local'. The others leave those jobs to them: 'different' is another directory or bucket, or a copy. \
+                'unreadable' does not answer, 'unproved' waits for a test by another worker, and 'absent' is not in the worker's \
+                file.roots. A worker with 'read-only' leaves only the jobs that write.
                 """)
 
         @OptionGroup var settings: SettingsOptions

@@ -106,6 +106,6 @@ package final class TestRoot: Sendable {
             } while token != nil
             names += try await bucket.openUploads(prefix).map { "\($0.dropFirst(prefix.count)) (open upload)" }
         }
-        return names.filter { $0 != ".gaia-root" }.sorted()
+        return names.filter { !$0.hasPrefix(".gaia-root") }.sorted()
     }
 }

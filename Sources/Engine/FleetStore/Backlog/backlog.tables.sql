@@ -48,6 +48,7 @@ create table gaia.backlog (
     take_number bigint,
     -- The roots that the job needs, sorted. If it writes to `data`, they are {data,data:rw}. We only learn them when a worker that lacks one
     -- has picked the job: see gaia.leave.
+    -- It also has the names of the job's rows in gaia.resource.
     roots text[] not null default '{}',
     -- True if the leader has taken the job back from a worker. Its payload may have crashed that worker: see gaia.decoding.
     was_abandoned boolean not null default false,

@@ -41,9 +41,9 @@ select name, mode, is_remote, chooser, ready.startable,
                 gaia.lane_jobs(name, subject, priority, lane.type, roots, head, 1) entry
             where entry.since < now() - interval '10 seconds')
         limit 100) as unserved_types,
-    -- List the roots of the jobs that all workers leave to the others.
+    -- List the roots and resources of the jobs that all workers leave to the others.
     array(
-        select distinct unnest(roots)
+        select distinct unnest(gaia.unserved_needs(type, roots))
         from (
             select distinct type, roots
             from (select * from gaia.lane where subsystem = name and head is not null and roots <> '{}' limit 1000) lane,
@@ -168,7 +168,8 @@ select entry.state, entry.group_name as group, entry.subject <> '' as has_subjec
         from (values (null, null), (entry.type, null), (null, entry.subject)) as scope (type, subject)
         where (select room from gaia.limit_room(@subsystem, type, subject)) = 0
         limit 1) end as limit,
-    gaia.is_served(entry.type) as is_served, entry.roots, gaia.is_served(entry.type, entry.roots) as has_roots,
+    gaia.is_served(entry.type) as is_served, gaia.unserved_needs(entry.type, entry.roots) as roots,
+    gaia.is_served(entry.type, entry.roots) as has_roots,
     (select count(*) from (
         select from gaia.backlog
         where entry.state = 'ready' and subsystem collate "C" = @subsystem and subject = entry.subject and state = 'ready'

@@ -7,6 +7,9 @@ package struct RootReport: Encodable, Sendable, Equatable {
     package let identity: String?
     /// Why the worker cannot read the identity.
     package let problem: String?
+    /// See `gaia.reported_proof`. All are nil for a root without an identity.
+    package var challenge, term: String?
+    package var canKeep, isCopy: Bool?
     private let location: String
     private let unsupported: [String]
     private let isLocal, isDefault, isWritable: Bool
@@ -26,6 +29,8 @@ package enum RootState: String, Codable, PostgresText, Sendable, CaseIterable {
     case absent
     /// It is the fleet's, but the worker has it with `:ro`, and others can write to it.
     case readOnly = "read-only"
+    /// It has the fleet's identity, and waits for another worker to write its challenge.
+    case unproved
 
     /// Whether the worker runs the jobs that read the root.
     package var isUsable: Bool { self == .same || self == .local || self == .readOnly }
@@ -39,6 +44,24 @@ package enum RootNeed {
     package static func roots(of needs: [String]) -> [String] { Set(needs.map(\.rootOfPath)).sorted() }
 }
 
+/// What a job needs of a worker's settings, other than a root. See `gaia.resource`.
+package enum ResourceNeed: String, CaseIterable {
+    case credential, command, setting
+
+    /// Opens and seals the saved sign-ins of browser jobs.
+    package static let signInKey = setting.named("browser.sign_in_key")
+
+    /// As `gaia.backlog.roots` has it. No root has a slash in its name.
+    package func named(_ name: String) -> String { "\(rawValue)/\(name)" }
+
+    /// Nil for a ``RootNeed``.
+    package static func parts(of need: String) -> (kind: ResourceNeed, name: String)? {
+        let parts = need.split(separator: "/", maxSplits: 1).map { String($0) }
+        guard parts.count == 2, let kind = ResourceNeed(rawValue: parts[0]) else { return nil }
+        return (kind, parts[1])
+    }
+}
+
 /// What the ledger tells a worker about one root of the fleet.
 package struct RootComparison: Sendable, Equatable {
     package let name: String
@@ -46,6 +69,12 @@ package struct RootComparison: Sendable, Equatable {
     /// The worker must leave the jobs with this ``RootNeed`` to others.
     package let lacks: String?
     package let isDefault: Bool
+    /// Whether the keeper has written this worker's challenge, and this worker has not found it.
+    package let hasMissed: Bool
+    /// Nil unless this worker is the keeper, which must write the challenges under this term.
+    package let term: String?
+    /// For the keeper: those of all live workers, and those that it is known to have written.
+    package let challenges, answered: [String]
 }
 
 /// A row of `gaia.root`.
@@ -83,7 +112,7 @@ extension RootWorkers {
 }
 
 extension FleetStore {
-    /// Notified when a root is recorded, changed or removed.
+    /// Notified when a root or resource is recorded, changed or removed. A challenge as the payload wakes only its worker.
     package static let rootsChannel = "gaia_roots"
     /// The most roots, and groups of their workers, to read.
     package static let rootsMax = 1_000
@@ -93,6 +122,23 @@ extension FleetStore {
         let document = try PayloadCoding.encode(reports, snakeCase: true)
         return try await pool.execute(
             SQL.rootsCompare(reports: document).after(SQL.rootsReport(worker: worker, reports: document)))
+    }
+
+    /// Records that the keeper of a root has written these challenges.
+    package func noteAnswered(_ challenges: [String], in root: String, term: String) async throws {
+        _ = try await pool.execute(SQL.rootAnswered(challenges: challenges, root: root, term: term))
+    }
+
+    /// Each ``ResourceNeed`` of the fleet that a worker lacks.
+    ///
+    /// - Parameters:
+    ///   - resources: those that it has, with their identities.
+    ///   - worker: its id, to store them first.
+    package func lacking(with resources: [String: String], reportedBy worker: Int64?) async throws -> Set<String> {
+        let document = try PayloadCoding.encode(resources, snakeCase: false)
+        let query = SQL.resourcesLacking(resources: document)
+        guard let worker else { return Set(try await pool.execute(query)) }
+        return Set(try await pool.execute(query.after(SQL.resourcesReport(worker: worker, resources: document))))
     }
 
     /// Sorted by name.

@@ -1,4 +1,4 @@
--- Compares the roots that workers report with those in gaia.root.
+-- Compares what workers report with gaia.root and gaia.resource.
 
 -- The members of `gaia.worker.roots`.
 create or replace function gaia.reported_roots(reports jsonb)
@@ -10,7 +10,46 @@ language sql immutable as $$
             is_writable boolean)
 $$;
 
+-- What a worker's reports say about its proof for a root. No row if it has another identity, or no challenge.
+-- - term: the term under which it has found its challenge in the root, or null.
+-- - can_keep: whether it can write the challenges.
+-- - is_copy: whether its storage has the mark of a copy.
+create or replace function gaia.reported_proof(root gaia.root, reports jsonb)
+returns table (challenge text, term text, can_keep boolean, is_copy boolean, is_proved boolean)
+language sql immutable as $$
+    select challenge, term, can_keep, is_copy, (term = root.term or challenge = root.keeper) is true
+    from jsonb_to_recordset(reports) as report (name text, identity text, challenge text, term text, can_keep boolean, is_copy boolean)
+    where name = root.name and identity = root.identity and challenge is not null
+$$;
+
+-- The same for all live workers.
+create or replace function gaia.live_proofs(root gaia.root) returns table (challenge text, can_keep boolean, is_proved boolean)
+language sql stable as $$
+    select challenge, can_keep, is_proved from gaia.worker, gaia.reported_proof(root, worker.roots)
+    where state <> 'gone' and lease_until > now()
+$$;
+
+create or replace function gaia.has_keeper(root gaia.root) returns boolean
+language sql stable as $$
+    select exists (select from gaia.live_proofs(root) where challenge = root.keeper and can_keep)
+$$;
+
+-- Why a worker with the right identity must not use a root, or null.
+-- - 'missed': the keeper has written its challenge, but it does not see that. It has a copy, or its file system still shows a cached file.
+-- - 'copy': no keeper can test it, and its storage has failed an earlier test.
+-- - 'unproved': it waits for the keeper. Without a keeper, a worker that cannot become one has only the identity to go by.
+create or replace function gaia.root_doubt(root gaia.root, reports jsonb) returns text
+language sql stable as $$
+    select case when is_proved then null
+        when challenge = any (root.answered) then 'missed'
+        when gaia.has_keeper(root) then 'unproved'
+        when is_copy and root.term is not null then 'copy'
+        when can_keep then 'unproved' end
+    from gaia.reported_proof(root, reports)
+$$;
+
 -- For each root of the fleet, whether a worker with these reports can run its jobs. A worker without reports opens no roots, so it lacks none.
+-- - state: 'unreadable' without a problem means that it waits for its proof. Programs of release 0.1.0 can read no other state.
 -- - lacks: null, or the root's name, or 'NAME:rw' if it cannot run the jobs that write there. See gaia.backlog.roots.
 create or replace function gaia.compare_roots(reports jsonb)
 returns table (name text, state text, lacks text, identity text, location text, problem text)
@@ -20,16 +59,40 @@ language sql stable as $$
         report.identity, report.location, report.problem
     from gaia.root
     left join gaia.reported_roots(reports) report on report.name = root.name
+    cross join lateral gaia.root_doubt(root, reports) as doubt
     cross join lateral (
         select case when report.name is null then 'absent'
             when report.is_local then 'local'
-            when report.problem is not null then 'unreadable'
-            when report.identity is distinct from root.identity then 'different'
+            when report.problem is not null or doubt = 'unproved' then 'unreadable'
+            when report.identity is distinct from root.identity or doubt is not null then 'different'
             when root.is_writable and not report.is_writable then 'read-only'
             else 'same' end as state
     ) compared
     where reports is not null
 $$;
+
+-- Asks the keeper of a root to write a challenge. If there is no keeper, it appoints a worker that has a proof. If there is none either,
+-- the storage with this challenge becomes the fleet's. So the fleet accepts a root that was restored while its workers were stopped.
+create or replace function gaia.ask_keeper(the_root text, the_challenge text, can_take_over boolean) returns void
+language plpgsql as $$
+declare
+    locked gaia.root;
+    chosen record;
+begin
+    select * into locked from gaia.root where name = the_root for update;
+    select challenge, is_proved into chosen from gaia.live_proofs(locked)
+    where can_keep and (is_proved or challenge = the_challenge and can_take_over)
+    order by challenge is not distinct from locked.keeper desc, is_proved desc limit 1;
+    if not found then
+        return;
+    elsif chosen.is_proved then
+        update gaia.root set keeper = chosen.challenge where name = the_root and keeper is distinct from chosen.challenge;
+        perform pg_notify('gaia_roots', chosen.challenge);
+    else
+        update gaia.root set keeper = the_challenge, term = the_challenge, answered = '{}' where name = the_root;
+        perform pg_notify('gaia_roots', '');
+    end if;
+end $$;
 
 -- Stores what a worker has found in its roots, and records those that are new. If two workers start at once, the first insert wins. It
 -- writes nothing unless something has changed.
@@ -57,10 +120,45 @@ begin
         perform pg_notify('gaia_roots', '');
     end if;
     update gaia.worker set roots = reports where id = the_worker and roots is distinct from reports;
+    perform gaia.ask_keeper(name, challenge, can_take_over)
+    from (
+        select root.name, challenge, not is_copy or root.term is null as can_take_over from gaia.root, gaia.reported_proof(root, reports)
+        where not is_proved and challenge <> all (root.answered)
+        order by root.name offset 0) unproved;
+end $$;
+
+-- The resources of the fleet that a worker lacks.
+create or replace function gaia.lacking_resources(resources jsonb) returns setof text
+language sql stable as $$
+    select name from gaia.resource where resources is not null and resources ->> name is distinct from identity
+$$;
+
+-- Stores the resources of a worker, and records those that are new. Its value replaces the fleet's if no other worker has that: at once
+-- when it starts, and otherwise after five minutes, so that a restart of the others changes nothing.
+create or replace function gaia.report_resources(the_worker bigint, reported jsonb) returns void
+language plpgsql as $$
+declare
+    is_start boolean;
+begin
+    update gaia.worker set resources = reported where id = the_worker and resources is distinct from reported;
+    is_start := found;
+    insert into gaia.resource (name, identity)
+    select key, value from jsonb_each_text(reported)
+    where not exists (
+        select from gaia.resource
+        where name = key and (identity = value or exists (
+            select from gaia.worker
+            where resources ->> key = resource.identity
+              and (state <> 'gone' and lease_until > now() or not is_start and renewed_at > now() - interval '5 minutes'))))
+    order by key
+    on conflict (name) do update set identity = excluded.identity;
+    if found then
+        perform pg_notify('gaia_roots', '');
+    end if;
 end $$;
 
 -- Whether a live worker runs jobs of this type. If a worker serves a subsystem but reports none of its types, we assume that it runs all.
--- - the_roots: the worker must also have these roots.
+-- - the_roots: the worker must also have these roots and resources.
 create or replace function gaia.is_served(the_type text, the_roots text[] default '{}') returns boolean
 language sql stable as $$
     select exists (
@@ -68,5 +166,13 @@ language sql stable as $$
         where state = 'live' and lease_until > now() and mode <> 'intake' and subsystem = any (subsystems)
           and (types ? the_type or not exists (select from jsonb_object_keys(types) handled where starts_with(handled, subsystem || '.')))
           and (the_roots = '{}'
-            or not exists (select from gaia.compare_roots(worker.roots) where lacks = any (the_roots))))
+            or not exists (select from gaia.compare_roots(worker.roots) where lacks = any (the_roots))
+              and not the_roots && array(select gaia.lacking_resources(worker.resources))))
+$$;
+
+-- Those of a job's roots and resources that no live worker of its type has. All of them if each is missing only from some workers.
+create or replace function gaia.unserved_needs(the_type text, needs text[]) returns text[]
+language sql stable as $$
+    select coalesce(array_agg(need), needs) from unnest(needs) as need
+    where not gaia.is_served(the_type, array[need, split_part(need, ':', 1)])
 $$;

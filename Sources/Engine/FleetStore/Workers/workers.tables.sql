@@ -55,7 +55,9 @@ create table gaia.worker (
     -- A hash of `types`. That column is large, so statements read it from only one of the workers that have the same hash.
     types_hash bytea,
     -- What it has found in its roots: see gaia.reported_roots. Null if it runs no subsystem that opens roots.
-    roots jsonb
+    roots jsonb,
+    -- Its rows of gaia.resource, each name with its identity. Null if it runs no subsystem that uses them.
+    resources jsonb
 );
 create index worker_present on gaia.worker (id) where state <> 'gone';
 

@@ -1,0 +1,42 @@
+import RootedFiles
+
+/// The hidden files with which workers tell a root from a copy that has the same identity.
+package struct ProofFiles: Sendable {
+    /// Changes when another directory takes the root's place on this machine.
+    package let place: String
+    /// The lines of `.gaia-root-workers`. Each has a term, and then the challenges of workers.
+    package let lines: [[String]]
+    /// The content of `.gaia-root-copy`: a challenge that was written into the fleet's root, and that a worker has not found here.
+    package let copyMark: String?
+
+    /// If the challenge is here after all, that worker has only seen a cached file.
+    package var isCopy: Bool { copyMark.map { mark in !lines.contains { $0.contains(mark) } } ?? false }
+}
+
+extension Roots {
+    package func proofFiles(of root: String) async throws -> ProofFiles {
+        let backend = try anyBackend(of: try RootedPath("\(root):"))
+        func lines(of name: String) async throws -> [[String]] {
+            let text = String(decoding: try await backend.hiddenFile(name) ?? [], as: UTF8.self)
+            return text.split(separator: "\n").map { $0.split(separator: " ").map { String($0) } }
+        }
+        return ProofFiles(
+            place: try await backend.place(), lines: try await lines(of: HiddenName.challenges),
+            copyMark: try await lines(of: HiddenName.copyMark).first?.first)
+    }
+
+    package func setProofLines(_ lines: [[String]], of root: String) async throws {
+        try await set(HiddenName.challenges, of: root, to: lines.map { $0.joined(separator: " ") + "\n" }.joined())
+    }
+
+    /// - Parameter challenge: nil removes the mark.
+    package func setCopyMark(_ challenge: String?, of root: String) async throws {
+        try await set(HiddenName.copyMark, of: root, to: challenge.map { "\($0)\n" })
+    }
+
+    private func set(_ name: String, of root: String, to text: String?) async throws {
+        let path = try RootedPath("\(root):")
+        try checkWritable(path)
+        try await anyBackend(of: path).setHiddenFile(name, to: text.map { Array($0.utf8) })
+    }
+}

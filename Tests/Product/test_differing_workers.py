@@ -1,0 +1,185 @@
+"""Workers with different credentials, commands and keys, and workers that have a copy of a root."""
+
+import json
+import secrets
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+from gaia_fleet import Handle
+from rig import ended, record, until
+
+from test_roots import FIRST_ATTEMPT, Bucket, Fleet, bucket, fleet, stop
+
+__all__ = ["bucket", "fleet"]
+
+
+def credential(fleet: Fleet) -> dict[str, str]:
+    entry = {"kind": "header", "name": "X-Key", "env": "GAIA_SECRET_SHOP", "hosts": [fleet.site]}
+    return {"GAIA_WORKER_CREDENTIALS": json.dumps({"shop": entry}), "GAIA_SECRET_SHOP": secrets.token_hex(8)}
+
+
+def commands(*names: str) -> dict[str, str]:
+    return {
+        "GAIA_PROCESS_COMMANDS": json.dumps({name: {"run": ["/bin/true"]} for name in names}),
+        "GAIA_PROCESS_REQUIRE_LANDLOCK": "false",
+    }
+
+
+def assert_explained(fleet: Fleet, job: Handle[Any], lack: str, setting: str) -> None:
+    for command in ["status"], ["doctor"], ["job", "explain", job.id]:
+        text = fleet.output(*command)
+        assert lack in text and setting in text, text
+
+
+def test_a_job_waits_for_a_worker_that_has_its_credential(fleet: Fleet) -> None:
+    def call(*names: str) -> Handle[Any]:
+        return fleet.job("api.request", url=f"{fleet.site}/small", credentials=names)
+
+    fleet.start("added", "", "api")
+    first = fleet.start("first", "", "api", **credential(fleet))
+    assert [ended(job) for job in [call("shop") for _ in range(10)]] == [FIRST_ATTEMPT] * 10
+
+    stop(first)
+    waiting = call("shop")
+    fleet.wait_until_left(1)
+    assert ended(call()) == FIRST_ATTEMPT
+    assert ended(call("shpo")) == ("discarded", 1, ["credential.unknown"])
+    assert_explained(fleet, waiting, "has the credential shop.", "worker.credentials")
+    fleet.start("first", "", "api", **credential(fleet))
+    assert ended(waiting) == FIRST_ATTEMPT
+
+
+def test_a_new_command_runs_only_on_the_workers_that_have_restarted(fleet: Fleet) -> None:
+    fleet.start("old", "", "process", **commands("old"))
+    new = fleet.start("new", "", "process", **commands("old", "new"))
+    jobs = [fleet.job(job_type, command="new") for job_type in ["process.run", "process.run-once"] * 4]
+    assert [ended(job) for job in jobs] == [FIRST_ATTEMPT] * 8
+
+    stop(new)
+    waiting = fleet.job("process.run-once", command="new")
+    fleet.wait_until_left(1)
+    assert ended(fleet.job("process.run", command="old")) == FIRST_ATTEMPT
+    assert_explained(fleet, waiting, "has the command new.", "process.commands")
+    fleet.start("new", "", "process", **commands("new"))
+    assert ended(waiting) == FIRST_ATTEMPT
+
+
+@pytest.mark.long
+def test_a_job_with_a_sign_in_waits_for_the_key_of_the_fleet(fleet: Fleet) -> None:
+    first = fleet.start("first", "", "api", GAIA_BROWSER_SIGN_IN_KEY="a" * 32)
+    fleet.start("none", "", "browser", GAIA_BROWSER_ALLOW="127.0.0.1")
+    fleet.start("other", "", "browser", GAIA_BROWSER_ALLOW="127.0.0.1", GAIA_BROWSER_SIGN_IN_KEY="b" * 32)
+    stop(first)
+    job = fleet.job("browser.visit", url=f"{fleet.site}/small", page={"sign_in": "admin"})
+    fleet.wait_until_left(1)
+    assert "has the setting browser.sign_in_key" in fleet.output("job", "explain", job.id)
+
+
+def reads(fleet: Fleet) -> list[str]:
+    jobs = [fleet.job("file.read", path="data:price") for _ in range(10)]
+    assert [ended(job) for job in jobs] == [FIRST_ATTEMPT] * 10
+    return [record(job)["output"]["content"] for job in jobs]
+
+
+def copy(data: Path, name: str) -> Path:
+    """The copy has the old price, and the original the new one."""
+    (data / "price").write_text("old")
+    copied = shutil.copytree(data, data.with_name(name))
+    (data / "price").write_text("new")
+    return copied
+
+
+@pytest.mark.parametrize("option", ["", pytest.param(":ro", marks=pytest.mark.long)])
+def test_a_worker_with_a_copy_of_the_root_runs_none_of_its_jobs(fleet: Fleet, option: str) -> None:
+    data = fleet.directory("data")
+    original = fleet.start("original", f"data={data}")
+    fleet.start("clone", f"data={copy(data, 'copy')}{option}")
+    assert reads(fleet) == ["new"] * 10
+    until(lambda: fleet.states() == {"original": "same", "clone": "different"})
+    assert "is a copy of the fleet's" in fleet.output("status")
+
+    stop(original)
+    waiting = fleet.job("file.read", path="data:price")
+    fleet.wait_until_left(1)
+    fleet.start("original", f"data={data}")
+    fleet.start("sharing", f"data={data}{option}")
+    assert ended(waiting) == FIRST_ATTEMPT and reads(fleet) == ["new"] * 10
+    until(lambda: fleet.states() == {"original": "same", "clone": "different", "sharing": "read-only" if option else "same"})
+
+
+@pytest.mark.long
+def test_a_known_copy_becomes_the_root_only_if_an_operator_says_so(fleet: Fleet) -> None:
+    data = fleet.directory("data")
+    original = fleet.start("original", f"data={data}")
+    copied = copy(data, "copy")
+    clone = fleet.start("clone", f"data={copied}")
+    until((copied / ".gaia-root-copy").exists)
+    stop(original)
+    stop(clone)
+    fleet.start("clone", f"data={copied}")
+    waiting = fleet.job("file.read", path="data:price")
+    fleet.wait_until_left(1)
+    assert "gaia root set data --worker clone" in fleet.output("job", "explain", waiting.id)
+    fleet.servers.environment["GAIA_FILE_ROOTS"] = f"data={copied}"
+    assert "has another directory or bucket" in fleet.output("file", "get", "data:price", str(fleet.folder / "got"))
+
+    fleet.gaia("root", "set", "data")
+    assert ended(waiting) == FIRST_ATTEMPT
+    fleet.start("original", f"data={data}")
+    assert reads(fleet) == ["old"] * 10 and not (copied / ".gaia-root-copy").exists()
+
+
+@pytest.mark.long
+def test_a_root_that_was_restored_from_a_backup_is_accepted(fleet: Fleet) -> None:
+    data = fleet.directory("data")
+    first = fleet.start("first", f"data={data}")
+    backup = copy(data, "backup")
+    stop(first)
+    stop(fleet.start("second", f"data={data}"))
+    restored = shutil.copytree(backup, fleet.folder / "restored")
+    for name in "a", "b":
+        fleet.start(name, f"data={restored}")
+    assert reads(fleet) == ["old"] * 10
+
+    # Also under running workers.
+    shutil.copytree(backup, restored, dirs_exist_ok=True)
+    until(lambda: (restored / ".gaia-root-workers").read_text() != (backup / ".gaia-root-workers").read_text())
+    until(
+        lambda: (
+            fleet.sql("select from gaia.root where cardinality(answered) = 2") and fleet.states() == {"a": "same", "b": "same"}
+        )
+    )
+    assert reads(fleet) == ["old"] * 10
+
+
+@pytest.mark.long
+def test_a_volume_that_is_replaced_by_a_copy_under_one_worker_is_noticed(fleet: Fleet) -> None:
+    data, mount = fleet.directory("data"), fleet.folder / "mount"
+    mount.symlink_to(data)
+    fleet.start("a", f"data={mount}")
+    fleet.start("b", f"data={data}")
+    (fleet.folder / "link").symlink_to(copy(data, "copy"))
+    (fleet.folder / "link").replace(mount)
+    until(lambda: fleet.states() == {"a": "different", "b": "same"})
+    assert reads(fleet) == ["new"] * 10
+
+
+@pytest.mark.long
+def test_a_file_system_that_caches_only_delays_a_worker(fleet: Fleet) -> None:
+    data = fleet.directory("data")
+    fleet.start("a", f"data={data}")
+    cache = copy(data, "cache")
+    fleet.start("b", f"data={cache}")
+    until(lambda: fleet.states() == {"a": "same", "b": "different"})
+    shutil.copytree(data, cache, dirs_exist_ok=True)
+    until(lambda: fleet.states() == {"a": "same", "b": "same"})
+
+
+@pytest.mark.long
+def test_workers_share_a_bucket_that_has_two_names(fleet: Fleet, bucket: Bucket) -> None:
+    for name in "a", "b":
+        fleet.start(name, f"data={bucket},alias={bucket}", **bucket.settings)
+    until(lambda: fleet.states() == fleet.states("alias") == {"a": "same", "b": "same"})
+    assert [ended(job) for job in (fleet.write("data:a"), fleet.write("alias:b"))] == [FIRST_ATTEMPT] * 2
