@@ -169,7 +169,9 @@ def test_a_limit_of_one_process_holds_for_all(own: Rig) -> None:
     own.sql("select gaia.enqueue(%s, %s, 'sql')", NOOP, json.dumps(payload))
     earlier_web = Client(own.servers.url, own.servers.token)
     until(lambda: earlier_web.send("POST", "/v1/jobs", {"type": NOOP, "key": "http", "payload": payload}).status < 300)
-    assert ended(own, "amqp", "sql", "http") == ["succeeded"] * 3
+    (file := own.folder / "jobs.ndjson").write_text(json.dumps({"type": NOOP, "key": "command", "payload": payload}))
+    own.gaia("enqueue", "--file", str(file))
+    assert ended(own, "amqp", "sql", "http", "command") == ["succeeded"] * 4
 
 
 def test_a_worker_without_the_setting_requires_consent(own: Rig) -> None:

@@ -141,6 +141,7 @@ struct OrderedService: Sendable {
                 try await requireFirstJobs()
                 checkedGeneration = generation
             }
+            try await store.refresh(configuration.shared, for: arrived.map(\.bodyBytes))
             var invalid: [(delivery: AMQPDelivery, rejection: Rejection)] = []
             for delivery in arrived {
                 if let marker = QueueMarker(delivery) {

@@ -17,8 +17,14 @@ extension DutyContext {
     func stageJobs(term: Int64) async throws -> Duration {
         // Jobs that wait for the broker would fill every batch.
         let isBacklogOnly = !publisher.isOpen
+        let bytesMax = configuration.payloadBytesMax
         let (found, unreadable) = try await store.readDueJobs(
-            atMost: Self.batchMax, payloadBytesMax: configuration.payloadBytesMax, isBacklogOnly: isBacklogOnly)
+            atMost: Self.batchMax, payloadBytesMax: bytesMax, isBacklogOnly: isBacklogOnly)
+        if found.contains(where: \.hasFlaw) {
+            // Another process may have just raised the limit.
+            try await store.refresh(configuration.shared)
+            if configuration.payloadBytesMax != bytesMax { return .zero }
+        }
         for row in unreadable {
             logger.error(
                 "stage: \(row.identity) cannot be published and was removed from gaia.scheduled_job: \(row.reason)")

@@ -59,9 +59,7 @@ extension Worker {
         var failures = 0
         while true {
             do {
-                // Another process may have just raised the limit.
-                let bytesMax = UInt64(configuration.payloadBytesMax)
-                if batch.contains(where: { $0.bodyBytes > bytesMax }) { try await store.refresh(configuration.shared) }
+                try await store.refresh(configuration.shared, for: batch.map(\.bodyBytes))
                 return try await decode(names) { index throws(Rejection) in try parse(batch[index]) }
             } catch {
                 // The pool logs outages.

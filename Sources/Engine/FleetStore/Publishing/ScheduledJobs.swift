@@ -12,6 +12,8 @@ package struct DueDelivery: Sendable {
     package fileprivate(set) var needsNormalising: Bool
     /// Why it cannot run as given, if it cannot.
     let flaw: JobFlaw?
+
+    package var hasFlaw: Bool { flaw != nil }
 }
 
 extension [DueDelivery] {

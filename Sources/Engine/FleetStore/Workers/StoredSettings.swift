@@ -25,6 +25,11 @@ extension FleetStore {
     /// Brings the fleet-wide settings of a process up to date.
     package func refresh(_ shared: SharedSettings) async throws { _ = try await readSettings(into: shared) }
 
+    /// Call it before you refuse one of these payloads as too large, because another process may have just raised the limit.
+    package func refresh(_ shared: SharedSettings, for sizes: [UInt64]) async throws {
+        if sizes.max() ?? 0 > shared.payloadBytesMax { try await refresh(shared) }
+    }
+
     /// Keeps them up to date until the task is cancelled.
     package func follow(_ shared: SharedSettings) async {
         // `try?`: the last values stay during an outage, which the pool logs.

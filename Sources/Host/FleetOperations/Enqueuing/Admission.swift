@@ -162,6 +162,7 @@ extension OperationContext {
     ///
     /// - Throws: ``Problem`` if it is refused.
     package func writeToLedger(_ document: JobDocument) async throws -> EnqueueResult {
+        try await store.refresh(settings.shared)
         let enqueuer = Enqueuer(
             ledger: store, publisher: nil, payloadBytesMax: settings.shared.payloadBytesMax,
             check: settings.features.jobCheck,

@@ -134,6 +134,7 @@ extension FleetConfiguration {
                 if try await store.schemaStatus().needsMigration {
                     throw LedgerUnavailable(description: "the database has no current schema; run: gaia migrate")
                 }
+                try await store.refresh(shared)
                 return try await question(store)
             }
         } catch let ledgerError as LedgerUnavailable {

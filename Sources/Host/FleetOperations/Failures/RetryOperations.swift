@@ -242,6 +242,7 @@ package struct PlanJobRetry: FleetOperation {
         do { json = try RawJSON((payload ?? RawJSON(given.text).merged(into: RawJSON(record.payload))).text) } catch {
             throw Problem(.unprocessableContent, "the payload cannot be changed: \(error)")
         }
+        try await context.store.refresh(context.settings.shared)
         let bytesMax = context.settings.shared.payloadBytesMax
         guard json.text.utf8.count <= bytesMax else {
             throw Problem(.unprocessableContent, "a payload can have at most \(bytesMax) bytes (limits.payload_bytes)")
