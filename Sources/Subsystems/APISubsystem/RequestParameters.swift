@@ -195,7 +195,7 @@ package struct RequestParameters: JobParameters, ReadingParameters {
 
     /// Whether a status means success.
     func expects(_ status: Int) -> Bool {
-        expectedStatus?.contains(status) ?? ((200...299).contains(status) && retryStatus?.contains(status) != true)
+        expectedStatus?.contains(status) ?? StatusRules.isSuccess(status, retried: retryStatus)
     }
 
     private func validateURL() throws(InvalidParameters) {
