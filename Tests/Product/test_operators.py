@@ -68,6 +68,9 @@ def test_a_patch_is_merged_and_the_plan_shows_the_difference(rig: Rig, way: str)
     rig.processes.start([rig.servers.program, *command, "--patch", json.dumps(patch)], rig.servers.environment)
     until(lambda: record(job)["payload"] != before)
     assert record(job)["payload"] == {"json": {"amount": 5, "currency": "EUR", "kept": None}, "list": [None], "text": {"a": 1}}
+    assert rig.sql("select payload from gaia.job where subsystem = %s", rig.subsystem)[0][0].endswith(
+        '"currency":"EUR","kept":null},"list":[null],"text":{"a":1}}'
+    )
 
 
 def test_each_suggested_command_is_alone_on_its_line(rig: Rig, tmp_path: Path) -> None:

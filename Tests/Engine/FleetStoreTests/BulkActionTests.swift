@@ -137,7 +137,7 @@ struct BulkActionTests {
                 select key || payload || steps from gaia.scheduled_job join gaia.job j using (subsystem, key)
                 where state = 'queued' order by scheduled_job.due_at, key
                 """
-            #expect(try await ledger.lines(queued) == ["k-2", "k-1"].map { $0 + #"{"a":[2],"c":1.50}1"# })
+            #expect(try await ledger.lines(queued) == ["k-2", "k-1"].map { $0 + #"{"c":1.50,"a":[2]}1"# })
             try await ledger.end("state = 'queued'", as: "succeeded")
             for _ in 1...2 { try await ledger.lead() }
             #expect(

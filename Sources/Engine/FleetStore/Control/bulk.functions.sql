@@ -9,7 +9,7 @@
 -- Counting stores the matches in gaia.bulk_job. The leader deletes each row in the transaction that acts on its job. So an action
 -- reaches only the jobs that it has counted, and each at most once. `BulkProgress` decides when the next batch starts, and its size.
 
--- Applies a JSON Merge Patch (RFC 7396). `target` can be null. We format the result as `RawJSON` does.
+-- Applies a JSON Merge Patch (RFC 7396). `target` can be null. Its members keep their order, and new ones come last.
 create or replace function gaia.merge_patch(target json, patch json) returns text
 language plpgsql immutable as $$
 begin
@@ -19,8 +19,9 @@ begin
     return (
         select '{' || coalesce(string_agg(
             to_json(key) || ':' || case when change.value is null then own.value::text else gaia.merge_patch(own.value, change.value) end,
-            ',' order by key collate "C"), '') || '}'
-        from json_each(case when json_typeof(target) = 'object' then target end) own full join json_each(patch) change using (key)
+            ',' order by own.ordinality, change.ordinality), '') || '}'
+        from json_each(case when json_typeof(target) = 'object' then target end) with ordinality own
+        full join json_each(patch) with ordinality change using (key)
         where json_typeof(change.value) is distinct from 'null');
 end $$;
 
