@@ -15,8 +15,8 @@ from test_roots import FIRST_ATTEMPT, Bucket, Fleet, bucket, fleet, stop
 __all__ = ["bucket", "fleet"]
 
 
-def credential(fleet: Fleet) -> dict[str, str]:
-    entry = {"kind": "header", "name": "X-Key", "env": "GAIA_SECRET_SHOP", "hosts": [fleet.site]}
+def credential(host: str) -> dict[str, str]:
+    entry = {"kind": "header", "name": "X-Key", "env": "GAIA_SECRET_SHOP", "hosts": [host]}
     return {"GAIA_WORKER_CREDENTIALS": json.dumps({"shop": entry}), "GAIA_SECRET_SHOP": secrets.token_hex(8)}
 
 
@@ -35,10 +35,10 @@ def assert_explained(fleet: Fleet, job: Handle[Any], lack: str, setting: str) ->
 
 def test_a_job_waits_for_a_worker_that_has_its_credential(fleet: Fleet) -> None:
     def call(*names: str) -> Handle[Any]:
-        return fleet.job("api.request", url=f"{fleet.site}/small", credentials=names)
+        return fleet.job("api.request", url=f"{fleet.site}/small", credentials=list(names))
 
     fleet.start("added", "", "api")
-    first = fleet.start("first", "", "api", **credential(fleet))
+    first = fleet.start("first", "", "api", **credential(fleet.site))
     assert [ended(job) for job in [call("shop") for _ in range(10)]] == [FIRST_ATTEMPT] * 10
 
     stop(first)
@@ -47,7 +47,7 @@ def test_a_job_waits_for_a_worker_that_has_its_credential(fleet: Fleet) -> None:
     assert ended(call()) == FIRST_ATTEMPT
     assert ended(call("shpo")) == ("discarded", 1, ["credential.unknown"])
     assert_explained(fleet, waiting, "has the credential shop.", "worker.credentials")
-    fleet.start("first", "", "api", **credential(fleet))
+    fleet.start("first", "", "api", **credential(fleet.site))
     assert ended(waiting) == FIRST_ATTEMPT
 
 
@@ -183,3 +183,18 @@ def test_workers_share_a_bucket_that_has_two_names(fleet: Fleet, bucket: Bucket)
         fleet.start(name, f"data={bucket},alias={bucket}", **bucket.settings)
     until(lambda: fleet.states() == fleet.states("alias") == {"a": "same", "b": "same"})
     assert [ended(job) for job in (fleet.write("data:a"), fleet.write("alias:b"))] == [FIRST_ATTEMPT] * 2
+
+
+def test_a_new_host_of_a_credential_and_a_new_value_of_a_command_wait_for_their_workers(fleet: Fleet) -> None:
+    def settings(host: str, **command: Any) -> dict[str, str]:
+        return credential(host) | commands() | {"GAIA_PROCESS_COMMANDS": json.dumps({"say": command})}
+
+    fleet.start("old", "", "api,process", **settings("shop.example", run=["/bin/true"]))
+    new = fleet.start("new", "", "api,process", **settings(fleet.site, run=["/bin/true", "{word}"], values={"word": "text"}))
+    jobs = [fleet.job("api.request", url=f"{fleet.site}/small", credentials=["shop"]) for _ in range(6)]
+    jobs += [fleet.job("process.run", command="say", values={"word": "a"}) for _ in range(6)]
+    assert [ended(job) for job in jobs] == [FIRST_ATTEMPT] * 12
+    stop(new)
+    waiting = fleet.job("api.request", url=f"{fleet.site}/small", credentials=["shop"])
+    fleet.wait_until_left(1)
+    assert f"has the credential shop for {fleet.site}." in fleet.output("job", "explain", waiting.id)

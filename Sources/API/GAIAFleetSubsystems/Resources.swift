@@ -1,8 +1,10 @@
 import BrowserSubsystem
+import CurlClient
 import Digests
 import FleetConfiguration
 import FleetModel
 import FleetStore
+import Outbound
 import ProcessSubsystem
 
 extension FleetConfiguration {
@@ -11,9 +13,16 @@ extension FleetConfiguration {
     /// `try?`: a wrong setting stops the worker if it serves that subsystem. Otherwise the worker does not have the resource.
     var resources: [String: String] {
         var found: [String: String] = [:]
-        for credential in workerCredentials { found[ResourceNeed.credential.named(credential.name)] = "" }
+        func add(_ kind: ResourceNeed, _ name: String, _ abilities: [String]) {
+            found[kind.named(name)] = ""
+            // Commas separate the needs of a job.
+            for ability in abilities where !ability.contains(",") { found[kind.named("\(name) \(ability)")] = "" }
+        }
+        for credential in workerCredentials.compactMap({ try? CredentialDefinition($0) }) {
+            add(.credential, credential.name, credential.targets.map { "for \($0)" })
+        }
         for command in (try? settings(ProcessSettings.self).commands) ?? [] {
-            found[ResourceNeed.command.named(command.name)] = ""
+            add(.command, command.name, command.abilities)
         }
         if let browser = try? settings(BrowserSettings.self),
             let key = try? secret("browser", browser.signInKey, browser.signInKeyFile, named: "sign_in_key")
@@ -22,5 +31,24 @@ extension FleetConfiguration {
             found[ResourceNeed.signInKey] = Digest.hexadecimal(hash.prefix(8))
         }
         return found
+    }
+}
+
+extension BuiltInRoots {
+    func abilities(neededBy type: JobType, _ payload: RawJSON) -> [String] {
+        var (needs, target) = ([String](), String?.none)
+        // `try?`: the handler refuses what is not valid.
+        if type.subsystem == BuiltInSubsystem.process.rawValue {
+            guard let job = try? PayloadCoding.decode(RunParameters.self, from: Array(payload.text.utf8)) else {
+                return []
+            }
+            needs = job.neededAbilities.map { ResourceNeed.command.named("\(job.command) \($0)") }
+            target = job.command
+        }
+        let holder = type.subsystem == BuiltInSubsystem.browser.rawValue ? payload["page"] : payload
+        guard let credentials = holder?["credentials"]?.elements?.compactMap(\.string),
+            let target = target ?? payload["url"]?.string.flatMap({ try? CurlURL($0).origin })
+        else { return needs }
+        return needs + credentials.map { ResourceNeed.credential.named("\($0) for \(target)") }
     }
 }

@@ -7,6 +7,9 @@ package protocol ComparedSettings: WorkerRoots {
     /// Each ``ResourceNeed`` that the worker has, with its identity.
     var resources: [String: String] { get }
 
+    /// What a job needs of its credentials and its command beyond their names, such as a host. Each is a ``ResourceNeed``.
+    func abilities(neededBy type: JobType, _ payload: RawJSON) -> [String]
+
     func evidence(in root: String) async throws -> RootEvidence
     /// - Returns: false if this worker has no permission.
     func write(_ lines: [[String]], in root: String) async throws -> Bool

@@ -93,8 +93,9 @@ final class RootWatch: Sendable {
 
     private func neededResources(of arrival: Arrival) -> Set<String> {
         guard typesWithResources.contains(arrival.job.type) else { return [] }
-        let names = marks[arrival.job.type]?.names(in: RawJSON(unchecked: arrival.payload)) ?? []
-        return Set(names.compactMap { $0.mark.resource(named: $0.text) })
+        let payload = RawJSON(unchecked: arrival.payload)
+        let named = (marks[arrival.job.type]?.names(in: payload) ?? []).compactMap { $0.mark.resource(named: $0.text) }
+        return named.isEmpty ? [] : Set(named + roots.abilities(neededBy: arrival.job.type, payload))
     }
 
     /// A root that the fleet does not know is left out. No worker could do better, so the handler reports it.

@@ -51,7 +51,10 @@ extension RootRecord {
 
     /// Completes "no live worker", for jobs with these needs (``RootNeed`` and ``ResourceNeed``).
     static func lack(of needs: [String], among groups: [RootWorkers]) -> String {
-        let resources = needs.compactMap(ResourceNeed.parts).map { "the \($0.kind.rawValue) \($0.name)" }
+        // If a credential is missing, its hosts need no mention.
+        let resources = needs.filter { need in !needs.contains { need.hasPrefix("\($0) ") } }.compactMap(
+            ResourceNeed.parts
+        ).map { "the \($0.kind.rawValue) \($0.name)" }
         let roots = needs.filter { ResourceNeed.parts(of: $0) == nil }
         var parts = roots.isEmpty ? [] : [lack(ofRoots: roots, among: groups)]
         if !resources.isEmpty { parts.append("has \(Format.list(resources))") }

@@ -32,7 +32,7 @@ package struct CredentialDefinition: Sendable {
     let kind: Kind
     let form: Form
     /// Who gets it: origins as ``CurlURL/origin`` writes them, or the names of commands.
-    let targets: [String]
+    package let targets: [String]
 
     /// The commands that can get it.
     package var commands: [String] { kind == .variable ? targets : [] }

@@ -162,8 +162,9 @@ extension FleetStore {
         try await pool.execute(SQL.rootRemove(root: name)) > 0
     }
 
-    /// Removes the roots that no live worker has.
+    /// Removes the roots and resources that no live worker has.
     package func removeUnusedRoots() async throws {
+        _ = try await pool.execute(SQL.resourcesRemoveUnused())
         let used = Set(try await rootWorkers().filter(\.state.isUsable).map(\.root))
         for root in try await roots() where !used.contains(root.name) { _ = try await removeRoot(root.name) }
     }

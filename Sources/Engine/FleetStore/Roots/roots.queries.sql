@@ -69,6 +69,10 @@ select location, pg_notify('gaia_roots', '')::text as _notified from changed;
 with removed as (delete from gaia.root where name = @root returning name)
 select name, pg_notify('gaia_roots', '')::text as notified from removed;
 
+-- name: resourcesRemoveUnused :count
+delete from gaia.resource
+where not exists (select from gaia.worker where state <> 'gone' and lease_until > now() and resources ? resource.name);
+
 -- name: rootsToSweep :many
 -- Returns those of the given roots that no worker has swept for some time. It is then the caller's turn.
 update gaia.root set swept_at = now()
