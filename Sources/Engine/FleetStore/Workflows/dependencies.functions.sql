@@ -230,14 +230,12 @@ begin
 end $$;
 
 -- A job that was just enqueued as jsonb has sorted members. This gives it the text of its sender, unless erasing has changed the payload.
--- A text with more colons has a member twice, which no worker would accept.
 create or replace function gaia.keep_member_order(the_subsystem text, the_key text, given text) returns void
 language plpgsql as $$
 declare
     sorted constant pg_catalog.text := given::jsonb::text;
 begin
-    if replace(given, ' ', '') <> replace(sorted, ' ', '')
-        and octet_length(given) - octet_length(replace(given, ':', '')) <= octet_length(sorted) - octet_length(replace(sorted, ':', '')) then
+    if replace(given, ' ', '') <> replace(sorted, ' ', '') then
         update gaia.job set payload = given where subsystem = the_subsystem and key = the_key and payload = sorted;
     end if;
 end $$;
