@@ -19,7 +19,7 @@ REFUSED = [{"from": "data:payroll"}, {"from": "data:own/../payroll"}, {"to": "da
 
 def register(client: Client, type: str, schema: object) -> Worker:
     worker = Worker(client, type)
-    me = client.ok("POST", "/v1/workers", {"name": "marks", "host": "h", "slots": 9, "types": [{"name": type, "schema": schema}]})
+    me = client.ok("POST", "/v1/workers", {"name": type, "host": "h", "slots": 9, "types": [{"name": type, "schema": schema}]})
     worker.path, worker.epoch = f"/v1/workers/{me['worker']}/", me["epoch"]
     return worker
 

@@ -92,7 +92,7 @@ def test_an_erasure_changes_only_the_lines_about_its_person(rig: Rig, is_from_fi
     rig.gaia("subsystem", "set", name, "--mode", "fair")
     for key, subject in (f"order-{person}", "other"), (f"welcome-{person}", person):
         admin.ok("POST", "/v1/jobs", {"type": f"{name}.a.v1", "key": key, "payload": {}, "subject": subject, "delay_ms": 10**8})
-        operator.ok("POST", f"/v1/jobs/{name}/{key}/cancel", {"reason": f"see order {person}"})
+        operator.ok("DELETE", f"/v1/jobs/{name}/{key}")
     for limit in f"subject.{name}.{person}", f"subject.{name}.team-{person}", f"{name}.{person}":
         rig.gaia("limit", "set", limit, "--concurrency", "1")
     rig.gaia("pause", name, "--reason", f"until order {person} is paid")
