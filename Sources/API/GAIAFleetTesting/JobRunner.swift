@@ -260,7 +260,7 @@ public struct JobRunner: Sendable {
         }
     }
 
-    func prepare(_ job: Job) throws -> (JobDefinition, JobDefinition.Prepared) {
+    func prepare(_ job: Job, ignoringStrays: Bool = false) throws -> (JobDefinition, JobDefinition.Prepared) {
         func rejected(_ reason: String, _ message: String) -> FleetClientError {
             .rejected(job.identity, reason: reason, message: message)
         }
@@ -272,7 +272,7 @@ public struct JobRunner: Sendable {
             throw rejected("unknown-type", "there is no handler for '\(job.type)'; pass its definition to a JobRunner")
         }
         do { try definition.checkDefaults() } catch { throw FleetClientError.invalid(error.description) }
-        do { return (definition, try definition.prepare(job.payload)) } catch {
+        do { return (definition, try definition.prepare(job.payload, ignoringStrays: ignoringStrays)) } catch {
             throw rejected("invalid-parameters", "the payload is not a valid \(job.type): \(error)")
         }
     }

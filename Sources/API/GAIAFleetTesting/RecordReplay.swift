@@ -23,7 +23,8 @@ extension JobRunner {
     @discardableResult
     public func replay(_ record: String, upstream: [UpstreamResult] = []) async throws -> String? {
         let record = try JobRecord(record)
-        let (job, (definition, prepared)) = (record.job, try prepare(record.job))
+        // The job has run, so a member that the new code lacks was removed.
+        let (job, (definition, prepared)) = (record.job, try prepare(record.job, ignoringStrays: true))
         func attempt(undoReason: String?) async throws -> (steps: AttemptSteps, next: String?) {
             let ledger = RecordLedger(rows: record.rows)
             let steps = AttemptSteps(ledger, hasSteps: true, undoReason: undoReason, isDryRun: true)

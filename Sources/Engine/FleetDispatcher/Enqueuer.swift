@@ -32,6 +32,7 @@ package protocol LedgerReader: Sendable {
     /// The records of the known types, and the definitions that the reader has of them.
     func typeDetails() async throws -> (records: [JobTypeRecord], definitions: [JobDefinition])
     func schemas(of type: JobType) async throws -> [String]
+    func releases(of type: JobType) async throws -> [TypeRelease]
     func roots() async throws -> [RootRecord]
     func compareWithLedger(_ documents: [JobDocument]) async throws -> [ScheduleAnswer?]
 }

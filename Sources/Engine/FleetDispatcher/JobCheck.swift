@@ -34,25 +34,21 @@ package struct JobCheck: Sendable {
     ///
     /// - Parameters:
     ///   - roots: reads the roots of the fleet.
-    ///   - schemas: reads the schemas that workers have for a type now; see ``FleetStore/schemas(of:)``. During a rolling
-    ///     deploy, a payload is valid if any release takes it.
+    ///   - releases: reads the releases of a type. During a rolling deploy, a payload is valid if any release takes it.
     package func refusals(
-        of documents: [JobDocument], roots: () async -> [RootRecord], schemas: (JobType) async -> [String]
+        of documents: [JobDocument], roots: () async -> [RootRecord], releases read: (JobType) async -> [TypeRelease]
     ) async -> [String?] {
-        var releases: [JobType: [PayloadValidator]] = [:]
+        var releases: [JobType: [Release]] = [:]
         let needsRoots = documents.contains { own[$0.job.type]?.definition.hasRootParameters == true }
         let limited = needsRoots ? await roots().filter { !$0.unsupported.isEmpty } : []
         var refusals: [String?] = []
         for document in documents {
-            let (type, payload) = (document.job.type, RawJSON(unchecked: document.payload))
+            let type = document.job.type
             var refusal = refusedSubsystems[type.subsystem]
             if refusal == nil, let flaw = flaw(in: document) {
-                if releases[type] == nil {
-                    let used = foreign[type]?.text ?? own[type]?.schema
-                    releases[type] = await schemas(type).filter { $0 != used }.map { PayloadValidator($0) }
-                }
-                if releases[type]?.contains(where: { $0.flaw(in: payload) == nil }) != true {
-                    refusal = "the payload is not valid for \(type): \(flaw)"
+                if releases[type] == nil { releases[type] = await read(type).map { ($0, PayloadValidator($0.schema)) } }
+                refusal = self.refusal(of: document, flaw: flaw, releases[type] ?? []).map {
+                    "the payload is not valid for \(type): \($0)"
                 }
             }
             refusals.append(refusal ?? inability(of: limited, for: document))
@@ -60,10 +56,41 @@ package struct JobCheck: Sendable {
         return refusals
     }
 
+    private typealias Release = (record: TypeRelease, validator: PayloadValidator)
+
+    /// Nil if a release runs the job, although it has this flaw for the schema at hand.
+    private func refusal(of document: JobDocument, flaw: String, _ releases: [Release]) -> String? {
+        let (type, payload) = (document.job.type, RawJSON(unchecked: document.payload))
+        let used = foreign[type]?.text ?? own[type]?.schema
+        let valueFlaw = self.flaw(in: document, ignoringStrays: true)
+        // The job can wait until other workers are gone, so they do not count.
+        var records = releases.map(\.record)
+        for index in records.indices { records[index].isLive = false }
+        var reason = flaw
+        for (release, validator) in releases {
+            let verdict = MemberVerdict(payload, for: release.schema, among: records)
+            if release.schema == used {
+                if valueFlaw == nil, verdict == .run { return nil }
+                if case .refuse(let stray) = verdict {
+                    reason = valueFlaw == nil ? stray : flaw
+                } else {
+                    reason = valueFlaw ?? flaw
+                }
+            } else if verdict == .run, validator.flaw(in: payload, ignoringStrays: true) == nil {
+                if release.isLive || release.isLastStarted { return nil }
+                // After a rollback, a job with a new member waits for the release that has it.
+                if let used, valueFlaw == nil, case .wait = MemberVerdict(payload, for: used, among: records) {
+                    return nil
+                }
+            }
+        }
+        return reason
+    }
+
     private func inability(of roots: [RootRecord], for document: JobDocument) -> String? {
         guard !roots.isEmpty, let definition = own[document.job.type]?.definition, definition.hasRootParameters,
             // `try?`: another release takes this payload, so its handler decides.
-            let parameters = (try? definition.prepare(document.job.payload))?.rootParameters
+            let parameters = (try? definition.prepare(document.job.payload, ignoringStrays: true))?.rootParameters
         else { return nil }
         for (path, ability) in parameters.abilities {
             guard let root = roots.first(where: { $0.name == path.rootOfPath }) else { continue }
@@ -72,12 +99,14 @@ package struct JobCheck: Sendable {
         return nil
     }
 
-    private func flaw(in document: JobDocument) -> String? {
+    private func flaw(in document: JobDocument, ignoringStrays: Bool = false) -> String? {
         let known = foreign[document.job.type]
-        let flaw = known?.schema.flaw(in: RawJSON(unchecked: document.payload))
+        let flaw = known?.schema.flaw(in: RawJSON(unchecked: document.payload), ignoringStrays: ignoringStrays)
         guard known == nil || flaw != nil, let definition = own[document.job.type]?.definition else { return flaw }
         // A type's code can take more than its schema says, such as a batch with one invalid entry.
-        do { _ = try definition.prepare(document.job.payload) } catch { return flaw ?? "\(error)" }
+        do { _ = try definition.prepare(document.job.payload, ignoringStrays: ignoringStrays) } catch {
+            return flaw ?? "\(error)"
+        }
         return nil
     }
 }

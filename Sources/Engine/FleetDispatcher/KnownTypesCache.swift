@@ -32,7 +32,9 @@ final class KnownTypesCache: Sendable {
     func refusals(of documents: [JobDocument]) async -> [String?] {
         let check = checking.withLock { $0.check }
         // Without the database, any release may run by now, so the worker decides: the schema `true` allows everything.
-        return await check.refusals(of: documents, roots: roots) { (try? await ledger.schemas(of: $0)) ?? ["true"] }
+        return await check.refusals(of: documents, roots: roots) {
+            (try? await ledger.releases(of: $0)) ?? [TypeRelease(schema: "true")]
+        }
     }
 
     private func roots() async -> [RootRecord] {

@@ -101,6 +101,7 @@ package struct Schema: Sendable {
             Text.migration_3_people_sql,
             Text.migration_4_settings_sql,
             Text.migration_5_sharing_sql,
+            Text.migration_6_schema_times_sql,
         ]
         return Schema(
             name: "engine", tables: tables.joined(separator: "\n"), migrations: migrations, functions: functions)

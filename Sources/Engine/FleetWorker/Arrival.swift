@@ -53,7 +53,7 @@ package final class Arrival: Sendable {
     /// - Throws: why no handler can run the message.
     package init(
         _ delivery: AMQPDelivery, definitions: [String: JobDefinition], metrics: JobMetrics, payloadBytesMax: Int,
-        isForOtherWorker: Bool = false
+        isForOtherWorker: Bool = false, ignoringStrays: Bool = false
     ) throws(Rejection) {
         self.isForOtherWorker = isForOtherWorker
         var handler: JobDefinition?
@@ -76,7 +76,7 @@ package final class Arrival: Sendable {
         } catch {
             throw Rejection(.invalidJSON, error.description)
         }
-        run = try Self.prepare(job, definition)
+        run = try Self.prepare(job, definition, ignoringStrays)
         delay = try delivery.delay(before: &job.expiry)
         // Only `payload` is needed from here on. Keeping the bytes too would double the memory.
         job.payload = []
@@ -95,12 +95,14 @@ package final class Arrival: Sendable {
     /// Parses a job that was picked from the backlog.
     ///
     /// - Throws: why its handler cannot run it.
-    package init(_ taken: TakenJob, definitions: [String: JobDefinition], metrics: JobMetrics) throws(Rejection) {
+    package init(
+        _ taken: TakenJob, definitions: [String: JobDefinition], metrics: JobMetrics, ignoringStrays: Bool = false
+    ) throws(Rejection) {
         var job = taken.job
         guard let definition = definitions[job.type.name] else {
             throw Rejection(.unknownType, "this worker has no handler for the type '\(job.type)'")
         }
-        run = try Self.prepare(job, definition)
+        run = try Self.prepare(job, definition, ignoringStrays)
         payload = String(decoding: job.payload, as: UTF8.self)
         job.payload = []
         (publishedAt, delay, queued, isForOtherWorker) = (nil, nil, taken.isNew ? taken.age : nil, false)
@@ -111,9 +113,11 @@ package final class Arrival: Sendable {
         (tag, message) = (.backlog(taken.delivery), nil)
     }
 
-    private static func prepare(_ job: Job, _ definition: JobDefinition) throws(Rejection) -> JobDefinition.Prepared {
+    private static func prepare(_ job: Job, _ definition: JobDefinition, _ ignoringStrays: Bool) throws(Rejection)
+        -> JobDefinition.Prepared
+    {
         do {
-            return try definition.prepare(job.payload)
+            return try definition.prepare(job.payload, ignoringStrays: ignoringStrays)
         } catch {
             throw Rejection(
                 .invalidParameters,

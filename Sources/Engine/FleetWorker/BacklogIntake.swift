@@ -61,6 +61,7 @@ extension Worker {
 extension JobDefinition {
     private struct AnyParameters: JobParameters {
         static let type: JobType = "any.any.v1"
+        static let schema = JSONSchema.any()
         init(from decoder: any Decoder) {}
     }
 

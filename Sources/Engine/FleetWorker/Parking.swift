@@ -31,7 +31,7 @@ extension Worker {
             let arrival = try? Arrival(
                 delivery, definitions: [subsystem: .anyPayload(of: subsystem)], metrics: Self.unreported,
                 payloadBytesMax: configuration.payloadBytesMax, isForOtherWorker: true),
-            try await parkingLimit(of: arrival.job.type, key: arrival.identity.key, payload: delivery.body) != nil
+            try await parkingLimit(of: arrival.job.type, key: arrival.identity.key, delivery) != nil
         else { return .refused(try await refuse(refusal)) }
         counters.count(.parked)
         if let leftOut = parkingLines.withLock({ $0.take(at: .now) }) {
@@ -49,16 +49,13 @@ extension Worker {
         if configuration.park > .zero, refusal.rejection.reason == .invalidParameters,
             let type = definitions[refusal.delivery.routingKey]?.type,
             let (limit, isOrphaned) = try await parkingLimit(
-                of: type, key: taken.identity.key, payload: refusal.delivery.body)
+                of: type, key: taken.identity.key, refusal.delivery)
         {
             let age = min(refusal.age, parkingTime(of: type))
             if age < limit {
                 (publication.isParked, pause) = (true, min(max(age / 10, .seconds(1)), pause))
                 counters.count(.parked)
-                if isOrphaned {
-                    let notice = SubsystemNotice.undecodableJob(of: type, key: taken.identity.key)
-                    undecodableJobs.withLock { $0[type.subsystem] = (notice, .now) }
-                }
+                if isOrphaned { noteUndecodable(taken.identity.key, of: type) }
             } else {
                 let why =
                     "no worker of another release took it within \(limit.components.seconds) s: \(refusal.rejection)"
@@ -83,6 +80,24 @@ extension Worker {
         }
     }
 
+    /// Notes a parked job that no live worker can run, so that an alarm names it.
+    package func noteUndecodable(_ key: String, of type: JobType) {
+        undecodableJobs.withLock { $0[type.subsystem] = (.undecodableJob(of: type, key: key), .now) }
+    }
+
+    /// Nil if this worker's schema names all members of the payload.
+    func verdict(onStraysIn delivery: AMQPDelivery, _ judge: inout MemberJudge) async throws -> MemberVerdict? {
+        // `try?`: a message that cannot be read has no members.
+        guard configuration.mode == .push,
+            let job = try? Job(delivery, payloadBytesMax: .max, known: { definitions[$0]?.type }),
+            let own = definitions[job.type.name], let payload = try? RawJSON(job.payload),
+            own.members.refusal(of: payload) != nil
+        else { return nil }
+        return try await judge.verdict(
+            on: payload, ofJob: job.key, of: own.type, for: JobTypeRecord(own).schema, publishedAt: delivery.publishedAt
+        )
+    }
+
     /// A parked job comes back within seconds. So if none has for a while, none is left.
     func undecodableNotice(of subsystem: String) -> SubsystemNotice? {
         guard let last = undecodableJobs.withLock({ $0[subsystem] }) else { return nil }
@@ -92,17 +107,28 @@ extension Worker {
     /// How long a job with the payload of another release can be parked. Nil if the ledger shows that no release can run it.
     ///
     /// - Returns: also whether that release has no live worker, so that somebody must act.
-    private func parkingLimit(of type: JobType, key: String, payload: [UInt8]) async throws -> (
+    private func parkingLimit(of type: JobType, key: String, _ delivery: AMQPDelivery) async throws -> (
         limit: Duration, isOrphaned: Bool
     )? {
-        let own = definitions[type.name]
+        let (own, payload) = (definitions[type.name], delivery.body)
         let others = try await store.otherHandlers(of: type, than: own, release: configuration.release)
         // A live worker that can run the job will get it, but it may be busy, or be one among many.
         let untilTaken = max(configuration.park, configuration.retryAgeMax)
         guard let own else { return others.isEmpty ? nil : (untilTaken, false) }
         // What cannot be read here proves nothing, so the other release decides.
         guard let value = try? RawJSON(payload) else { return others.isEmpty ? nil : (configuration.park, false) }
-        func admits(_ schema: String) -> Bool { PayloadValidator(schema).flaw(in: value) == nil }
+        var judge = MemberJudge(store)
+        let verdict = try await verdict(onStraysIn: delivery, &judge)
+        switch verdict {
+        case .refuse: return nil
+        case .wait(let isOrphaned): return (untilTaken, isOrphaned)
+        // The last worker that knew the member has left since we parsed the job.
+        case .run where (try? own.prepare(payload, ignoringStrays: true)) != nil: return (untilTaken, false)
+        case .run, nil: break
+        }
+        func admits(_ schema: String) -> Bool {
+            PayloadValidator(schema).flaw(in: value, ignoringStrays: verdict == .run) == nil
+        }
         let fitting = others.filter { admits($0.schema) }
         let ownSchema = JobTypeRecord(own).schema
         if admits(ownSchema) {

@@ -60,7 +60,9 @@ extension Worker {
         while true {
             do {
                 try await store.refresh(configuration.shared, for: batch.map(\.bodyBytes))
-                return try await decode(names) { index throws(Rejection) in try parse(batch[index]) }
+                return try await decode(names, describing: { batch[$0] }) { index, ignoresStrays throws(Rejection) in
+                    try parse(batch[index], ignoringStrays: ignoresStrays)
+                }
             } catch {
                 // The pool logs outages.
                 logger.debug("redelivered messages wait for the ledger: \(error)")
@@ -73,25 +75,50 @@ extension Worker {
         }
     }
 
-    private func parse(_ delivery: AMQPDelivery) throws(Rejection) -> Arrival {
+    private func parse(_ delivery: AMQPDelivery, ignoringStrays: Bool) throws(Rejection) -> Arrival {
         let number = decoding.begin(queue: delivery.queue, key: delivery.properties.messageID ?? "")
         defer { decoding.end(number) }
         let bytesMax = configuration.payloadBytesMax
-        let arrival = try Arrival(delivery, definitions: definitions, metrics: jobMetrics, payloadBytesMax: bytesMax)
+        let arrival = try Arrival(
+            delivery, definitions: definitions, metrics: jobMetrics, payloadBytesMax: bytesMax,
+            ignoringStrays: ignoringStrays)
         if roots?.rootsIfLacking(for: arrival) == nil { return arrival }
         return try Arrival(
-            delivery, definitions: definitions, metrics: jobMetrics, payloadBytesMax: bytesMax, isForOtherWorker: true)
+            delivery, definitions: definitions, metrics: jobMetrics, payloadBytesMax: bytesMax, isForOtherWorker: true,
+            ignoringStrays: ignoringStrays)
     }
 
     /// - Throws: if the ledger does not answer.
     func parse(_ jobs: [TakenJob]) async throws -> [Result<Arrival, Rejection>] {
         let names = jobs.map { $0.wasAbandoned ? DecodingName($0.job.type.subsystem, $0.job.key, $0.job.payload) : nil }
-        return try await decode(names) { index throws(Rejection) in
+        return try await decode(names, describing: { AMQPDelivery(describing: jobs[$0].job) }) {
+            index, ignoresStrays throws(Rejection) in
             let job = jobs[index].job
             let number = decoding.begin(queue: FleetBroker.jobsQueue(job.type.subsystem), key: job.key)
             defer { decoding.end(number) }
-            return try Arrival(jobs[index], definitions: definitions, metrics: jobMetrics)
+            return try Arrival(
+                jobs[index], definitions: definitions, metrics: jobMetrics, ignoringStrays: ignoresStrays)
         }
+    }
+
+    /// Parses each index, and once more without its stray members if a release has removed them.
+    private func decode(
+        _ names: [DecodingName?], describing delivery: (Int) -> AMQPDelivery,
+        _ parse: (Int, _ ignoresStrays: Bool) throws(Rejection) -> Arrival
+    ) async throws -> [Result<Arrival, Rejection>] {
+        var results = try await decode(names) { index throws(Rejection) in try parse(index, false) }
+        var judge = MemberJudge(store)
+        var again: [Int] = []
+        for (index, result) in results.enumerated() {
+            guard case .failure(let rejection) = result, rejection.reason == .invalidParameters else { continue }
+            if try await verdict(onStraysIn: delivery(index), &judge) == .run { again.append(index) }
+        }
+        if again.isEmpty { return results }
+        let repeated = try await decode(again.map { names[$0] }) { index throws(Rejection) in
+            try parse(again[index], true)
+        }
+        for (index, result) in zip(again, repeated) { results[index] = result }
+        return results
     }
 
     /// Calls `parse` for each index, as the table above says.

@@ -27,6 +27,7 @@ final class PullAPI: WebPart {
     private let readers: [any PullPlugin]
     private let schemas: PullSchemas
     private let outcomes: PullOutcomes
+    private let screen: ClaimScreen
     private let logger: Logger
     private let intakeEnd = AsyncStream.makeStream(of: Never.self)
 
@@ -42,6 +43,7 @@ final class PullAPI: WebPart {
         schemas = PullSchemas(readers.map { $0.pullMembers })
         claims = WaitingClaims(store: store, plugins: plugins, intake: intake, logger: context.logger)
         outcomes = PullOutcomes(context, worker, intake: intake, plugins: plugins)
+        screen = ClaimScreen(store: store, outcomes: outcomes, intake: intake)
     }
 
     // MARK: Start, shutdown, health and metrics
@@ -195,43 +197,60 @@ final class PullAPI: WebPart {
         var profile = try PullProfile(fields, credential)
         for reader in readers { try reader.readProfile(fields, into: &profile) }
         let lease = settings.lease
-        func register() async throws -> (owner: WorkerEpoch, jobs: [String]) {
+        func register() async throws -> (owner: WorkerEpoch, jobs: [ClaimedJob]) {
             try await retryingOnce {
                 try await store.register(
                     profile, with: credential, lease: lease, workersMax: settings.workersMax, plugins: plugins)
             }
         }
-        let (owner, jobs): (WorkerEpoch, [String])
+        let (owner, jobs): (WorkerEpoch, [ClaimedJob])
         do { (owner, jobs) = try await register() } catch let refusal as PullRefusal where refusal.code == .wrongMode {
             try await context.addMissing(profile.subsystems, for: credential, call)
             (owner, jobs) = try await register()
         }
+        // The worker may be running the others already. If it is not, a renewal lists them, and it releases them.
+        let verdicts = try await screen.verdicts(on: jobs, of: PullCaller(credential, owner: owner))
+        let runnable = zip(jobs, verdicts).filter { $1 == .run }.map(\.0)
         let json = JSONWriter.object { json in
             json.member("worker", owner.worker)
             json.member("epoch", owner.epoch)
             json.member("lease_ms", lease.milliseconds)
             json.member("heartbeat_ms", (lease / 3).milliseconds)
-            json.member("jobs", json: Self.list(jobs))
+            json.member("jobs", json: Self.list(runnable.map(\.document)))
         }
         return .json(.ok, json.bytes)
     }
 
     // MARK: Claims
 
+    /// How often a request claims, if all that it gets are jobs for another release.
+    private static let screenedRoundsMax = 100
+
     /// - Parameter first: the answer to its first try, if that was made.
     /// - Returns: the answer as JSON.
     private func claim(_ request: PullRequest, first: PullAnswer? = nil, _ call: HTTPCall) async throws -> String {
-        var request = request
-        let seen = first == nil ? claims.rounds : nil
-        var answer = if let first { first } else { try await claims.claim(request) }
-        if let time = call.wait, answer.jobs.isEmpty, answer.status != "draining" {
+        var (request, first) = (request, first)
+        let start = ContinuousClock.now
+        var answer: PullAnswer
+        var rounds = 0
+        while true {
+            let seen = first == nil ? claims.rounds : nil
+            if let given = first.take() { answer = given } else { answer = try await claims.claim(request) }
             request.poll = answer.poll
-            if let later = try await claims.wait(request, as: answer.worker, atMost: time, seen: seen, call) {
-                answer = later
-            } else if !call.disconnect.hasHappened {
-                // The worker's status may have changed meanwhile, or its epoch has ended.
-                answer = try await claims.claim(request)
+            if let time = call.wait.map({ $0 - start.duration(to: .now) }), time > .zero, answer.jobs.isEmpty,
+                answer.status != "draining"
+            {
+                if let later = try await claims.wait(request, as: answer.worker, atMost: time, seen: seen, call) {
+                    answer = later
+                } else if !call.disconnect.hasHappened {
+                    // The worker's status may have changed meanwhile, or its epoch has ended.
+                    answer = try await claims.claim(request)
+                }
             }
+            if answer.jobs.isEmpty { break }
+            answer.jobs = try await screen.runnable(answer.jobs, of: request.caller)
+            rounds += 1
+            if !answer.jobs.isEmpty || rounds == Self.screenedRoundsMax || call.disconnect.hasHappened { break }
         }
         if call.disconnect.hasHappened, !answer.jobs.isEmpty {
             // If this fails, the client gets the jobs when it repeats the request, or they are rescued after its lease.

@@ -44,6 +44,11 @@ private final class ProducerLedger: LedgerReader {
         (try? await configuration.askLedger("gaia enqueue") { try await $0.schemas(of: type) }) ?? []
     }
 
+    func releases(of type: JobType) async -> [TypeRelease] {
+        // Without the ledger, the schema at hand decides.
+        (try? await configuration.askLedger("gaia enqueue") { try await $0.releases(of: type) }) ?? []
+    }
+
     func roots() async throws -> [RootRecord] {
         try await configuration.askLedger("gaia enqueue") { try await $0.roots() }
     }

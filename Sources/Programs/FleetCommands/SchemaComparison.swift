@@ -16,6 +16,8 @@ struct SchemaComparison {
 
     private(set) var differences: [(text: String, effect: Effect)] = []
 
+    private let areParameters: Bool
+
     private static let anything = JSONValue.object([:])
     /// Keywords that are compared, or that do not limit values.
     private static let understood = annotations.union([
@@ -28,7 +30,12 @@ struct SchemaComparison {
     ]
 
     /// - Parameter name: what the schemas describe. The text of each difference begins with it.
-    init(_ old: JSONValue, _ new: JSONValue, of name: String) { compare(old, new, at: name) }
+    /// - Parameter areParameters: a worker ignores the members that a release has removed, and those that were sent while its type took
+    ///   others. So neither change makes parameters narrower.
+    init(_ old: JSONValue, _ new: JSONValue, of name: String, areParameters: Bool = false) {
+        self.areParameters = areParameters
+        compare(old, new, at: name)
+    }
 
     private mutating func compare(_ old: JSONValue, _ new: JSONValue, at path: String) {
         if old == new { return }
@@ -55,12 +62,14 @@ struct SchemaComparison {
         compare(old["items"] ?? Self.anything, new["items"] ?? Self.anything, at: path + "[]")
         compareMembers(old, new, at: path)
         for keyword in Self.names(old, new) where !Self.understood.contains(keyword) && old[keyword] != new[keyword] {
+            if areParameters, old[keyword].map(Self.opened) == new[keyword].map(Self.opened) { continue }
             add(.different, "\(path): '\(keyword)' has changed, and gaia cannot compare this keyword")
         }
     }
 
     private mutating func compareMembers(_ old: JSONValue, _ new: JSONValue, at path: String) {
         let (oldOthers, newOthers) = (Self.others(old), Self.others(new))
+        let ignoresOthers = newOthers == Self.anything || (areParameters && newOthers == .bool(false))
         let (oldRequired, newRequired) = (Self.required(old), Self.required(new))
         let names = oldRequired.union(newRequired).union(Self.names(old["properties"], new["properties"]))
         for name in names.sorted() {
@@ -74,13 +83,21 @@ struct SchemaComparison {
             }
             if before == nil, oldOthers == Self.anything {
                 if !isRequired, !wasRequired { add(.optionalAdded, "\(member) is new and optional") }
-            } else if after == nil, newOthers == Self.anything {
+            } else if after == nil, ignoresOthers {
                 if !isRequired, !wasRequired { add(.optionalRemoved, "\(member) was optional, and was removed") }
             } else {
                 compare(before ?? oldOthers, after ?? newOthers, at: member)
             }
         }
-        compare(oldOthers, newOthers, at: path + ".*")
+        if oldOthers != Self.anything || !ignoresOthers { compare(oldOthers, newOthers, at: path + ".*") }
+    }
+
+    /// A schema that does not say whether its objects take other members.
+    private static func opened(_ schema: JSONValue) -> JSONValue {
+        if let parts = schema.array { return .array(parts.map(opened)) }
+        guard var keywords = schema.members else { return schema }
+        if case .bool = keywords["additionalProperties"] { keywords["additionalProperties"] = nil }
+        return .object(keywords.mapValues(opened))
     }
 
     private mutating func add(_ effect: Effect, _ text: String) { differences.append((text, effect)) }

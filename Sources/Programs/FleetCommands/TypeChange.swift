@@ -40,7 +40,9 @@ package struct TypeChange: Sendable, Encodable {
         guard let new else { return [("the type was removed", .typeRemoved)] }
         let (before, after) = (split(old), split(new))
         var judged: [(String, Advice)] = []
-        for difference in SchemaComparison(before.parameters, after.parameters, of: "parameters").differences {
+        for difference in SchemaComparison(before.parameters, after.parameters, of: "parameters", areParameters: true)
+            .differences
+        {
             let advice: Advice =
                 switch difference.effect {
                 case .narrower, .different: describesParameters(old) ? .oldPayloadsRejected : .firstDescribed
@@ -76,7 +78,8 @@ package struct TypeChange: Sendable, Encodable {
         let placeholder = JSONValue.object([
             "type": .string("object"), "properties": .object([:]), "additionalProperties": .bool(true),
         ])
-        return !SchemaComparison(split(document).parameters, placeholder, of: "").differences.isEmpty
+        return !SchemaComparison(placeholder, split(document).parameters, of: "", areParameters: true).differences
+            .isEmpty
     }
 
     private static func split(_ document: JSONValue) -> (parameters: JSONValue, output: JSONValue?) {

@@ -18,7 +18,8 @@ struct JobCheckTests {
 
     private func refusal(_ check: JobCheck, _ payload: String, others: [String] = []) async throws -> String? {
         let document = try JobDocument(Array(#"{"type": "test.work.v1", "key": "k", "payload": \#(payload)}"#.utf8))
-        return await check.refusals(of: [document], roots: { [] }, schemas: { _ in [work.schema] + others })[0]
+        let releases = ([work.schema] + others).map { TypeRelease(schema: $0) }
+        return await check.refusals(of: [document], roots: { [] }, releases: { _ in releases })[0]
     }
 
     @Test("During a rolling deploy, a payload is valid if any release takes it")

@@ -43,7 +43,7 @@ def test_the_parameters_are_the_members_of_the_payload() -> None:
     assert (resize.name, resize(7)) == ("shop.resize.v1", "7 m")
     assert resize.new(7).document["payload"] == resize.new(image_id=7).document["payload"] == {"image_id": 7}
     assert testing.run(resize.new(7, "l")).output == "7 l"
-    assert testing.run(fleet.type(resize.name).new(image_id=7, newer=True)).output == "7 m"
+    assert testing.run(fleet.type(resize.name).new(image_id=7, newer=True)).state == "discarded"
     schema = fleet.definitions[resize.name].description["schema"]
     assert (schema["required"], schema["properties"]["size"]) == (["image_id"], {"type": "string"})
 

@@ -32,6 +32,8 @@ import Foundation
 /// Jobs that were sent before a deploy lack the members that it adds. So make a new member optional, or give it a value in
 /// ``DecodableWithDefaults/defaults``. Otherwise the worker refuses to start while such jobs can exist.
 ///
+/// A job with a member that the type does not have is refused, unless its schema is ``JSONSchema/allowingOtherMembers()``.
+///
 /// Do not use `Duration`: its encoding means nothing to other languages. Use a number of milliseconds, such as `timeout_ms`.
 public protocol JobParameters: Codable, Sendable, DecodableWithDefaults {
     /// What the handler returns, and what handles and calls get. Declare a `Codable` type of this name, or write
@@ -351,7 +353,9 @@ public struct JobDefinition: Sendable {
     package let hasRootParameters: Bool
     /// The schedules that its workers store.
     private(set) var schedules: [ScheduleDraft]
-    private var decode: @Sendable ([UInt8]) throws(InvalidParameters) -> Prepared
+    /// Finds the members of a payload that ``schema`` does not name.
+    package let members: MemberCheck
+    private var decode: @Sendable ([UInt8], _ ignoresStrays: Bool) throws(InvalidParameters) -> Prepared
 
     /// The default ``timeout``: five minutes.
     public static let timeoutDefault: Duration = .seconds(300)
@@ -448,15 +452,16 @@ public struct JobDefinition: Sendable {
         let hasRootParameters = Parameters.self is any RootParameters.Type
         self.hasRootParameters = hasRootParameters
         let isReading = Parameters.self is any ReadingParameters.Type
-        let memberCheck = MemberCheck(schema)
-        self.decode = { payload throws(InvalidParameters) in
+        let members = MemberCheck(schema.json)
+        self.members = members
+        self.decode = { payload, ignoresStrays throws(InvalidParameters) in
             let parameters = try PayloadCoding.decode(Parameters.self, from: payload)
-            if let memberCheck {
+            if members.canFindStrays, !ignoresStrays {
                 let json: RawJSON
                 do throws(InvalidJSON) { json = try RawJSON(payload) } catch {
                     throw InvalidParameters(error.description)
                 }
-                try memberCheck.check(json)
+                if let refusal = members.refusal(of: json) { throw InvalidParameters(refusal) }
             }
             try parameters.validate()
             let roots = hasRootParameters ? parameters as? any RootParameters : nil
@@ -487,8 +492,8 @@ public struct JobDefinition: Sendable {
     public func using(_ middleware: [any JobMiddleware]) -> JobDefinition {
         var definition = self
         for index in schedules.indices { definition.schedules[index].middleware.insert(contentsOf: middleware, at: 0) }
-        definition.decode = { [decode] payload throws(InvalidParameters) in
-            let job = try decode(payload)
+        definition.decode = { [decode] payload, ignoresStrays throws(InvalidParameters) in
+            let job = try decode(payload, ignoresStrays)
             return Prepared(
                 isRepeatable: job.isRepeatable, rootParameters: job.rootParameters, needsOutput: job.needsOutput,
                 undo: job.undo
@@ -524,7 +529,9 @@ public struct JobDefinition: Sendable {
     }
 
     /// Decodes and checks a payload.
-    package func prepare(_ payload: [UInt8]) throws(InvalidParameters) -> Prepared {
-        try decode(payload)
+    ///
+    /// - Parameter ignoringStrays: whether members that the schema does not name are ignored, because a release has removed them.
+    package func prepare(_ payload: [UInt8], ignoringStrays: Bool = false) throws(InvalidParameters) -> Prepared {
+        try decode(payload, ignoringStrays)
     }
 }

@@ -35,9 +35,10 @@ struct MemberDefaults: Sendable {
 }
 
 extension JobParameters {
-    /// The schema, with a flaw for each member that it requires although a payload can leave it out.
+    /// The schema, whose objects refuse other members unless they declare otherwise. It has a flaw for each member that it requires
+    /// although a payload can leave it out.
     static var checkedSchema: JSONSchema {
-        var schema = schema
+        var schema = schema.declaring(additional: false)
         // `try?`: the inference reports defaults that cannot be read.
         for (name, _) in (try? defaultMembers()) ?? [] where schema.requiredNames.contains(name) {
             schema.flaws.append("\(Self.self).defaults has '\(name)', so its schema must not require that member")

@@ -27,7 +27,9 @@ final class DecodingTrial {
     private(set) var value: Any?
     /// Whether the error is that of the `init(from:)` that each `RawRepresentable` gets.
     private(set) var isRefusedByStandardLibrary = false
-    private(set) var isKeyed = false
+    /// The `CodingKeys` with which the type has read its object.
+    private(set) var keyTypes: [any CodingKey.Type] = []
+    var isKeyed: Bool { !keyTypes.isEmpty }
     /// How many variants it takes to give each member each of its values.
     private(set) var choices = 0
     /// Whether the type has gone on after it could not read the wrong part.
@@ -157,7 +159,7 @@ final class DecodingTrial {
 
         func container<Key: CodingKey>(keyedBy _: Key.Type) throws -> KeyedDecodingContainer<Key> {
             if !isNested {
-                trial.isKeyed = true
+                trial.keyTypes.append(Key.self)
                 try trial.note(Read(part: .whole, schema: JSONSchema(type: "object", nil)))
             }
             return KeyedDecodingContainer(Members(trial: trial, depth: depth))

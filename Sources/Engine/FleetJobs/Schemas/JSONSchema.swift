@@ -67,14 +67,15 @@ public struct JSONSchema: Sendable, Equatable {
     /// - Parameters:
     ///   - members: the schema of each member, by name.
     ///   - required: the names of members that must be present.
-    ///   - additional: whether other members are allowed. If not, a payload with a misspelt name is refused.
+    ///   - additional: whether other members are allowed. By default, the parameters of a job allow none, so that no handler runs
+    ///     without something that its sender has asked for. An output allows them.
     ///   - description: what the object means, for people.
     public static func object(
-        _ members: [String: JSONSchema], required: [String] = [], additional: Bool = true, description: String? = nil
+        _ members: [String: JSONSchema], required: [String] = [], additional: Bool? = nil, description: String? = nil
     ) -> JSONSchema {
         let others: [String: JSONValue?] = [
             "properties": .object(members.mapValues(\.json)), "required": list(required.sorted()),
-            "additionalProperties": .bool(additional),
+            "additionalProperties": additional.map(JSONValue.bool),
         ]
         return JSONSchema(type: "object", description, others, uses: Array(members.values))
     }
@@ -146,7 +147,7 @@ public struct JSONSchema: Sendable, Equatable {
     public static func catalog(sending parameters: [any JobParameters.Type]) -> String {
         var types: [String: JSONValue] = [:]
         for job in parameters {
-            types[job.type.name] = job.schema.root(title: job.type.name, summary: "", output: job.outputSchema)
+            types[job.type.name] = job.checkedSchema.root(title: job.type.name, summary: "", output: job.outputSchema)
         }
         return JSONValue.object(types).text([.prettyPrinted])
     }

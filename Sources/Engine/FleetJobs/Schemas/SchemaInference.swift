@@ -21,8 +21,8 @@ extension JSONSchema {
     /// But nothing that it holds at that moment is released. A lock stays locked, so the next decoding that needs it hangs. A trap
     /// inside `DispatchQueue.sync` ends the process. In such a type, throw an error instead, or write the schema yourself.
     ///
-    /// Write the schema yourself if you want limits and descriptions in it. Also do so if your own `init(from:)` leaves a member out
-    /// only for one special value of another, because the made-up data will not have that value.
+    /// Write the schema yourself if you want limits and descriptions in it. Also do so if your own `init(from:)` leaves a member out,
+    /// or uses further `CodingKeys`, only for one special value of another, because the made-up data will not have that value.
     public static func inferred(from type: any Decodable.Type) -> JSONSchema {
         SchemaInference.schema(of: type)
     }
@@ -205,6 +205,16 @@ final class SchemaInference {
             required.remove(name)
             if let json = try? JSONValue(Array(value.text.utf8)) { members[name]?.keywords["default"] = json }
         }
+        // A key that no trial has read can belong to a constant, or to a member that is only read for some values of another.
+        let keyTypes = trials.flatMap(\.keyTypes)
+        let labels = Mirror(reflecting: complete.first?.value ?? ()).children.compactMap(\.label)
+        // The decoding of a class may have stopped before that of its superclass.
+        if keyTypes.contains(where: { $0.takesAnyName }) || (complete.isEmpty && type is AnyClass) {
+            return .object(members, required: Array(required), additional: true)
+        }
+        for name in keyTypes.flatMap({ $0.names(suggested: labels) }) where members[name] == nil {
+            members[name] = .any()
+        }
         return .object(members, required: Array(required))
     }
 
@@ -219,6 +229,15 @@ final class SchemaInference {
 extension Decodable {
     fileprivate static func check(default value: RawJSON) throws {
         _ = try PayloadCoding.decode(default: value, as: Self.self)
+    }
+}
+
+extension CodingKey {
+    fileprivate static var takesAnyName: Bool { ["no such member", "7"].contains { Self(stringValue: $0) != nil } }
+
+    /// - Parameter suggested: for keys whose cases cannot be listed, such as an enum with a single case.
+    fileprivate static func names(suggested: [String]) -> [String] {
+        (PlainEnum.cases(of: Self.self) + suggested.compactMap { Self(stringValue: $0) }).map(\.stringValue)
     }
 }
 

@@ -3,20 +3,34 @@
 /// In doubt a payload is valid, because the handler decides: formats are not checked, an optional member can be null as in
 /// `Codable`, and a schema that cannot be read allows everything.
 package final class PayloadValidator: Sendable {
+    private let shape: Shape
+    private let members: MemberCheck
+
+    package init(_ document: String) {
+        shape = Shape((try? RawJSON(document)) ?? RawJSON(unchecked: "true"))
+        members = MemberCheck(document: document)
+    }
+
+    /// What is wrong with a payload, or nil. The text does not quote its values.
+    package func flaw(in payload: RawJSON, ignoringStrays: Bool = false) -> String? {
+        shape.flaw(in: payload) ?? (ignoringStrays ? nil : members.refusal(of: payload))
+    }
+}
+
+/// Checks the values of the members that a schema describes.
+private final class Shape: Sendable {
     private let type: String?
     private let lowest, highest: Double?
     private let lengthMax: Int?
     private let values: [String]?
     private let numbers: [Double]?
     private let required: [String]
-    private let properties: [String: PayloadValidator]
+    private let properties: [String: Shape]
     /// For the elements of an array, or the other members of an object.
-    private let others: PayloadValidator?
+    private let others: Shape?
     private let allowsNothing: Bool
 
-    package convenience init(_ document: String) { self.init((try? RawJSON(document)) ?? RawJSON(unchecked: "true")) }
-
-    private init(_ schema: RawJSON) {
+    init(_ schema: RawJSON) {
         let words = Dictionary((schema.members ?? []).map { ($0.name, $0.value) }) { $1 }
         allowsNothing = schema.text == "false"
         type = words["type"]?.string
@@ -26,14 +40,13 @@ package final class PayloadValidator: Sendable {
         values = words["enum"]?.elements?.compactMap(\.string)
         numbers = words["enum"]?.elements?.compactMap { Double($0.text) }
         required = words["required"]?.elements?.compactMap(\.string) ?? []
-        properties = Dictionary((words["properties"]?.members ?? []).map { ($0.name, PayloadValidator($0.value)) }) {
+        properties = Dictionary((words["properties"]?.members ?? []).map { ($0.name, Shape($0.value)) }) {
             $1
         }
-        others = (words["items"] ?? words["additionalProperties"]).map { PayloadValidator($0) }
+        others = (words["items"] ?? words["additionalProperties"]).map { Shape($0) }
     }
 
-    /// What is wrong with a payload, or nil. The text does not quote its values.
-    package func flaw(in value: RawJSON, at path: String = "") -> String? {
+    func flaw(in value: RawJSON, at path: String = "") -> String? {
         var name: String { path.isEmpty ? "the payload" : "'\(path.prefix(200))'" }
         if allowsNothing { return "\(name) is not allowed" }
         guard let type else { return nil }
@@ -68,9 +81,7 @@ package final class PayloadValidator: Sendable {
                 return "'\(prefix)\(name)' is missing"
             }
             for (name, member) in members where member.text != "null" || required.contains(name) {
-                if properties[name] == nil, others?.allowsNothing == true {
-                    return MemberCheck.refusal(ofMember: name, at: prefix, known: properties.keys)
-                }
+                if properties[name] == nil, others?.allowsNothing == true { continue }
                 if let flaw = (properties[name] ?? others)?.flaw(in: member, at: prefix + name) { return flaw }
             }
             return nil

@@ -76,3 +76,20 @@ begin
         else 'Start a worker that serves it, or add it now for workers in other languages: '
             || gaia.shell_command('gaia subsystem add %s --pull', the_subsystem) end;
 end $$;
+
+-- The schemas that the fleet remembers for a type. `since` is when a worker first had one, in milliseconds since 1970. A schema without a
+-- time is older than those with one, and gets a negative number that keeps its order.
+create or replace function gaia.type_schemas(stored gaia.job_type) returns table (schema text, since bigint)
+language sql stable as $$
+    select schema, coalesce((stored.schema_times ->> encode(gaia.text_hash(schema), 'hex'))::bigint, -place)
+    from unnest(stored.schema || stored.earlier_schemas) with ordinality as known (schema, place)
+$$;
+
+-- The column schema_times after a worker with this schema has started. A schema that has run before keeps its time, so that a rollback
+-- does not count as a release that has removed members.
+create or replace function gaia.schema_times_after(stored gaia.job_type, started text) returns jsonb
+language sql stable as $$
+    select jsonb_build_object(encode(gaia.text_hash(started), 'hex'), greatest(max(since) + 1, (extract(epoch from now()) * 1000)::bigint))
+        || jsonb_object_agg(encode(gaia.text_hash(schema), 'hex'), since)
+    from gaia.type_schemas(stored)
+$$;

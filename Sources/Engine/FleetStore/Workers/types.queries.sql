@@ -21,7 +21,8 @@ order by name
 on conflict (name) do update
 set summary = excluded.summary, schema = excluded.schema, attempts_max = excluded.attempts_max,
     timeout_ms = excluded.timeout_ms, repeatable = excluded.repeatable,
-    earlier_schemas = (array_remove(stored.schema || stored.earlier_schemas, excluded.schema))[1:8]
+    earlier_schemas = (array_remove(stored.schema || stored.earlier_schemas, excluded.schema))[1:8],
+    schema_times = gaia.schema_times_after(stored, excluded.schema)
 where (stored.summary, stored.schema, stored.attempts_max, stored.timeout_ms, stored.repeatable)
     is distinct from (excluded.summary, excluded.schema, excluded.attempts_max, excluded.timeout_ms, excluded.repeatable);
 
@@ -71,6 +72,25 @@ select job_type.name, version.schema
 from gaia.job_type, unnest(job_type.schema || job_type.earlier_schemas) with ordinality as version (schema, position)
 where job_type.name = any (@types::text[])
 order by job_type.name, version.position;
+
+-- name: typeReleases :many
+-- The schemas that the fleet remembers for a type, and those of its live workers.
+select schema, min(since) as since, bool_or(is_live) as is_live, bool_or(is_last_started) as is_last_started
+from (
+    select known.schema, known.since, false as is_live, known.schema = job_type.schema as is_last_started
+    from gaia.job_type, gaia.type_schemas(job_type) known where name = @type::text
+    union all
+    -- A worker registers before it stores its types.
+    select types ->> @type::text, (extract(epoch from now()) * 1000)::int8, true, false
+    from (select distinct on (types_hash) types from gaia.worker where state <> 'gone' and lease_until > now()) live
+    where types ->> @type::text is not null
+) releases
+group by schema;
+
+-- name: jobSentAt :optional
+-- When an open job was stored, in milliseconds since 1970. Zero if it has begun its steps, which it must be able to finish or undo.
+select case when steps > 0 then 0 else (extract(epoch from created_at) * 1000)::int8 end as sent_at
+from gaia.job where subsystem = @subsystem and key = @key and finished_at is null;
 
 -- name: subsystemSetMode :one
 -- Sets a subsystem's mode. If remote workers serve the subsystem, we refuse any mode but 'fair'.

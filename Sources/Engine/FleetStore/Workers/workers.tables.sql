@@ -111,5 +111,7 @@ create table gaia.job_type (
     -- The backoff for jobs without their own. Null if the type has none, or if its workers apply their retry policy themselves.
     backoff text,
     -- The other schemas that workers have had for the type, the latest first; at most 8. Jobs that were sent for them can still wait.
-    earlier_schemas text[] not null default '{}'
+    earlier_schemas text[] not null default '{}',
+    -- When a worker first had each of these schemas: see gaia.type_schemas.
+    schema_times jsonb not null default '{}'
 );

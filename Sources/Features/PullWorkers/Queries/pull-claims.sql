@@ -65,7 +65,7 @@ select coalesce(nullif(current_setting('gaia.refused_claim', true), ''), '{}')::
 
 -- name: pullJobs :many
 -- null: @requests[], key_suffix, step_keys, step_key_suffix, deadline_ms, subject, group_name, traceparent, progress, run, headers
--- null: steps, undo_reason, members
+-- null: steps, undo_reason, members, types_hash
 -- not null: number, subsystem, key, token, type, payload, attempt, attempts_max, created_at
 -- The jobs that requests have claimed. `number` is the position of the request.
 -- A worker that registers again passes no request, and gets all its jobs. But one token must not start a job twice, or an at-most-once
@@ -82,7 +82,8 @@ select number, subsystem, key, token, type, payload, attempt, attempts_max, crea
     case when steps > 0 then gaia.claimed_steps(subsystem, key, string_to_array(readable, ' ') || subsystem)::text end as steps,
     case when is_undoing then gaia.undo_reason_of(subsystem, key) end as undo_reason,
     case when subsystem = any (built_in)
-        then gaia.plugin_members(subsystem, key, 'claim', string_to_array(readable, ' ') || subsystem)::text end as members
+        then gaia.plugin_members(subsystem, key, 'claim', string_to_array(readable, ' ') || subsystem)::text end as members,
+    (select encode(types_hash, 'hex') from gaia.worker where id = given.worker and types <> '{}') as types_hash
 from (
     select jsonb_object_agg(name, claim_limit_ms) as claim_limits, array_agg(name) filter (where is_built_in) as built_in
     from gaia.pull_subsystem
@@ -141,6 +142,14 @@ from served, lateral (
 
 -- name: pullWithdraw :count
 select gaia.withdraw_pulled(@worker, @epoch, @request, @subsystems, @keys, @tokens)::text;
+
+-- name: pullSchemas :many
+-- The schemas with which a worker has registered.
+select encode(types_hash, 'hex') as types_hash, handler.key as type, handler.value as schema
+from gaia.worker, jsonb_each_text(types) handler where id = @worker;
+
+-- name: pullPark :count
+select gaia.park_pulled(@worker, @epoch, @subsystems, @keys, @tokens, gaia.from_ms(@pause_ms::int8))::text;
 
 -- name: pullUnclaim :many
 -- returns: JobIdentity

@@ -244,10 +244,10 @@ begin
     return query select * from unnest(begun.all_workers, begun.polls, begun.statuses, begun.kinds);
 end $$;
 
--- Takes back claims of a worker that no handler has seen, and returns their jobs. They keep their places in the backlog, and use no
--- attempt. The caller has locked the worker's row.
-create or replace function gaia.unclaim_pulled(the_worker bigint, the_epoch integer, subsystems text[], keys text[], tokens bigint[])
-returns table (subsystem text, key text)
+-- Takes back claims of a worker that no handler has seen, so that they use no attempt. Returns their deliveries, which the caller must
+-- settle. It has locked the worker's row.
+create or replace function gaia.take_back_claims(the_worker bigint, the_epoch integer, subsystems text[], keys text[], tokens bigint[])
+returns table (subsystem text, key text, taken_at timestamptz)
 language plpgsql as $$
 #variable_conflict use_column
 declare
@@ -266,8 +266,48 @@ begin
     update gaia.job set worker = null, epoch = null, alone = false
     from unnest(freed.subsystems, freed.keys) as unseen (subsystem, key)
     where job.subsystem = unseen.subsystem and job.key = unseen.key;
+    return query select * from unnest(freed.subsystems, freed.keys, freed.taken_ats);
+end $$;
+
+-- Takes back claims, and returns their jobs. They keep their places in the backlog. The caller has locked the worker's row.
+create or replace function gaia.unclaim_pulled(the_worker bigint, the_epoch integer, subsystems text[], keys text[], tokens bigint[])
+returns table (subsystem text, key text)
+language plpgsql as $$
+declare
+    freed record;
+begin
+    select array_agg(taken.subsystem) as subsystems, array_agg(taken.key) as keys, array_agg(taken.taken_at) as taken_ats into freed
+    from gaia.take_back_claims(the_worker, the_epoch, subsystems, keys, tokens) taken;
     perform gaia.settle_pulled(freed.subsystems, freed.keys, freed.taken_ats, null, null);
     return query select * from unnest(freed.subsystems, freed.keys);
+end $$;
+
+-- Moves picked jobs to the end of their lanes, so that they do not keep a worker from other jobs.
+create or replace function gaia.move_to_end(the_subsystem text, keys text[], taken_ats timestamptz[]) returns void
+language plpgsql as $$
+begin
+    perform gaia.lock_backlog(the_subsystem);
+    -- A debounced job keeps its turn, because the jobs that it has replaced are found by that turn.
+    update gaia.backlog set position = place, turn = place
+    from (select *, gaia.next_number('gaia.backlog_position') as place from unnest(keys, taken_ats) as given (key, taken_at)) moved
+    where backlog.key = moved.key and subsystem = the_subsystem and coalesce(backlog.taken_at = moved.taken_at, false) and turn = position;
+end $$;
+
+-- Takes back the claims of jobs that need a worker of another release. Nobody picks them during the pause.
+create or replace function gaia.park_pulled(
+    the_worker bigint, the_epoch integer, subsystems text[], keys text[], tokens bigint[], pause interval) returns void
+language plpgsql as $$
+declare
+    part record;
+begin
+    perform from gaia.pull_worker where worker = the_worker for no key update;
+    for part in
+        select subsystem, array_agg(key) as keys, array_agg(taken_at) as taken_ats
+        from gaia.take_back_claims(the_worker, the_epoch, subsystems, keys, tokens) group by subsystem order by subsystem
+    loop
+        perform gaia.move_to_end(part.subsystem, part.keys, part.taken_ats);
+        perform gaia.settle(part.subsystem, part.keys, part.taken_ats, true, pause);
+    end loop;
 end $$;
 
 -- The client disconnected before the response to a claim was sent. Frees the jobs, unless another response has them too.
@@ -313,14 +353,7 @@ begin
         group by 1, 2, 3 order by 1
     loop
         if part.pause is not null then
-            perform gaia.lock_backlog(part.subsystem);
-            -- A debounced job keeps its turn, because the jobs that it has replaced are found by that turn.
-            update gaia.backlog set position = place, turn = place
-            from (
-                select *, gaia.next_number('gaia.backlog_position') as place
-                from unnest(part.keys, part.taken_ats) as given (key, taken_at)) moved
-            where backlog.key = moved.key and subsystem = part.subsystem and coalesce(backlog.taken_at = moved.taken_at, false)
-              and turn = position;
+            perform gaia.move_to_end(part.subsystem, part.keys, part.taken_ats);
         end if;
         perform gaia.settle(part.subsystem, part.keys, part.taken_ats, part.is_published, part.pause);
     end loop;

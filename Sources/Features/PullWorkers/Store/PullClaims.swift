@@ -22,7 +22,7 @@ package struct PullAnswer: Sendable {
     package let poll: Int64
     /// The worker's status: `ready`, `busy` or `draining`.
     package let status: String
-    package let jobs: [ClaimedJob]
+    package var jobs: [ClaimedJob]
     /// For ``FleetStore/match(_:atMost:)``, if the request then waits.
     package let worker: WaitingWorker
     /// A job that was left out, because the database refuses its claim.
@@ -50,10 +50,14 @@ package struct ClaimedJob: Sendable {
     package let claim: ClaimID
     /// As `ClaimedJob` in openapi.json. PostgreSQL needs twice as long for a job if it builds this text itself.
     package let document: String
+    let type, payload: String
+    /// Names the schemas of its worker. Nil if that has registered without types.
+    let typesHash: String?
 
     /// - Parameter blankMembers: an object with what the job gets in place of the members of a plugin.
     init(_ row: SQL.PullJobsRow, blankMembers: String) {
         claim = ClaimID(subsystem: row.subsystem, key: row.key, token: row.token)
+        (type, payload, typesHash) = (row.type, row.payload, row.typesHash)
         let id = claim.identity.description
         var text = JSONWriter.object(reserving: row.payload.utf8.count + 512) { json in
             json.member("id", id)

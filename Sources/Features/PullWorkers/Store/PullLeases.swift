@@ -177,7 +177,7 @@ extension FleetStore {
     package func register(
         _ profile: PullProfile, with credential: PullCredential, lease: Duration,
         workersMax: Int = PullSettings().workersMax, plugins: PullPlugins = PullPlugins()
-    ) async throws -> (owner: WorkerEpoch, jobs: [String]) {
+    ) async throws -> (owner: WorkerEpoch, jobs: [ClaimedJob]) {
         func json(_ value: some Encodable) throws -> String {
             String(decoding: try JSONEncoder().encode(value), as: UTF8.self)
         }
@@ -200,7 +200,7 @@ extension FleetStore {
         }
         let owner = try await refusable(registration)
         let jobs = Self.claimedJobs([(PullCaller(credential, owner: owner), nil)], plugins)
-        return (owner, try await pool.execute(jobs)[0].map(\.document))
+        return (owner, try await pool.execute(jobs)[0])
     }
 
     /// Renews a lease. That does not extend the worker's claims.

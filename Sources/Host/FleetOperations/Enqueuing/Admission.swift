@@ -193,9 +193,9 @@ extension OperationContext {
         var check = settings.features.jobCheck
         check.add(try await settings.features.definitions().filter { $0.type == document.job.type })
         check.follow(try await store.jobTypes().filter { $0.type == document.job.type })
-        let schemas = try await store.schemas(of: document.job.type)
+        let releases = try await store.releases(of: document.job.type)
         let roots = try await store.roots()
-        if let reason = await check.refusals(of: [document], roots: { roots }, schemas: { _ in schemas })[0] {
+        if let reason = await check.refusals(of: [document], roots: { roots }, releases: { _ in releases })[0] {
             throw EnqueueResult(document.job, .invalid, reason).problem
         }
     }

@@ -14,6 +14,7 @@ Sending
     options      the options of a job
     values       converts values to JSON and back, or refuses them
     schemas      describes types to the fleet
+    members      declares which members of a payload a handler knows
     marks        the types of parameters that need a grant, such as paths
     transaction  sends a job in the application's transaction
     connection   repeats a request until it is answered

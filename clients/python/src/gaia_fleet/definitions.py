@@ -83,7 +83,7 @@ class Definition:
         if (backoff := self._rules.get("backoff")) is not None:
             found["backoff"] = backoff
         found["summary"] = (inspect.getdoc(self.handler) or "").partition("\n")[0][:500] or None
-        found["schema"] = values.schema(self.signature.kind) | {"$defs": {"output": values.schema(self.signature.output)}}
+        found["schema"] = self.signature.schema | {"$defs": {"output": values.schema(self.signature.output)}}
         if self.free_headers:
             found["schema"]["x-gaia-free-headers"] = sorted(self.free_headers)
         return found

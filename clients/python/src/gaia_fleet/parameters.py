@@ -11,7 +11,7 @@ from typing import Any, NotRequired, Unpack, cast, get_args, get_origin, get_typ
 import typing_extensions
 from pydantic.fields import FieldInfo
 
-from . import values
+from . import members, values
 
 _VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 _JOB_CLASSES = ("Job", "PlainJob", "JobFacts")
@@ -100,21 +100,28 @@ class Signature(Parameters):
     @cached_property
     def kind(self) -> Any:
         """A TypedDict, because that has no defaults. So an argument that was left out stays out."""
-        members = {name: self._member(one) for name, one in self._named.items()}
+        fields = {name: self._member(one) for name, one in self._named.items()}
         others = {} if self._rest is None else {"extra_items": self._resolve(self._rest.annotation)}
         if get_origin(others.get("extra_items")) in (Unpack, typing_extensions.Unpack):
             [keywords] = get_args(others.pop("extra_items"))
             for name, kind in get_type_hints(keywords, include_extras=True).items():
-                members[name] = kind if name in keywords.__required_keys__ else NotRequired[kind]
-        if not members and others.get("extra_items", Any) is Any:
+                fields[name] = kind if name in keywords.__required_keys__ else NotRequired[kind]
+        if not fields and others.get("extra_items", Any) is Any:
             return dict[str, Any]  # This needs no validation, which makes a short job faster.
-        kind = cast(Any, typing_extensions.TypedDict)("Parameters", members, **others)
+        kind = cast(Any, typing_extensions.TypedDict)("Parameters", fields, **others)
         try:
             values.check(kind)
         except TypeError:
             self._name_unreadable()
             raise
         return kind
+
+    @cached_property
+    def schema(self) -> dict[str, Any]:
+        """The JSON Schema of the payload."""
+        if not self._named and self._rest is None:
+            return {"type": "object", "properties": {}, "additionalProperties": False}
+        return values.schema(self.kind, members.Generator)
 
     def _name_unreadable(self) -> None:
         for name, one in self._named.items():
@@ -144,7 +151,7 @@ class Signature(Parameters):
         return arguments, values.encode(self.kind, arguments, "parameters")
 
     def decode(self, payload: Any) -> dict[str, Any]:
-        """Returns the arguments by name. It skips members that the function does not take, so a newer sender can add some."""
+        """Returns the arguments by name. It skips other members: the fleet passes on only those that a release has removed."""
         arguments = values.decode(self.kind, payload, "parameters")
         if self._rest is None:
             return arguments if self._named else {}

@@ -8,8 +8,8 @@ from pydantic.json_schema import GenerateJsonSchema
 from . import marks
 
 
-def describe(adapter: pydantic.TypeAdapter[Any]) -> dict[str, Any]:
-    described = adapter.json_schema(schema_generator=Generator)
+def describe(adapter: pydantic.TypeAdapter[Any], generator: type[GenerateJsonSchema]) -> dict[str, Any]:
+    described = adapter.json_schema(schema_generator=generator)
     marks.check(described, adapter.core_schema)
     return dict(_inline(described, described.pop("$defs", {})))
 

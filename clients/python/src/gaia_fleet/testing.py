@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Generic, TypedDict, TypeVar, Unpack, cast
 
-from . import runner, strays, threads, values
+from . import members, runner, strays, threads, values
 from .attempt import Attempt, JobFacts, Outcome
 from .errors import FleetError, JobError, StepError, Stopped
 from .fleet import Fleet
@@ -401,7 +401,10 @@ class _Job:
         claim |= {"undo_reason": self.ends_as[2]} if self.ends_as else {}
         self.attempt = attempt = Attempt(claim, self.definition, self.request, threading.Event())
         attempt.step_grace_seconds = 0  # The scenario says whether the step ends in time.
-        outcome = await _run_attempt(attempt, [*self.fleet.hooks, _CancelInStep(self)], start)
+        if unknown := members.strays(self.definition.signature.schema, claim["payload"], "parameters"):
+            outcome = Outcome("fail", {"kind": "permanent", "code": "payload.invalid", "message": f"{unknown[0]} is not allowed"})
+        else:
+            outcome = await _run_attempt(attempt, [*self.fleet.hooks, _CancelInStep(self)], start)
         self.attempt, self.is_due = None, False
         result.progress = attempt.progress or result.progress
         if (

@@ -89,7 +89,7 @@ def _arrived(kind: Any, data: Any, place: str) -> Any:
 
 
 def decode(kind: Any, data: Any, place: str) -> Any:
-    """Returns JSON data as a `kind`, or raises ValueError. It skips unknown members, so a newer sender can add some."""
+    """Returns JSON data as a `kind`, or raises ValueError. It skips unknown members, such as those of a newer output."""
     if kind is Any or type(data) is kind or (type(data) is dict and kind in _OBJECTS):
         return data
     adapter = _adapter(kind)
@@ -102,9 +102,9 @@ def decode(kind: Any, data: Any, place: str) -> Any:
         raise ValueError(f"{place} cannot be read: {type(error).__name__}: {error}") from error
 
 
-def schema(kind: Any) -> dict[str, Any]:
+def schema(kind: Any, generator: type[schemas.Generator] = schemas.Generator) -> dict[str, Any]:
     """Returns the JSON Schema of a type, in the form that the fleet understands."""
-    return schemas.describe(_adapter(kind))
+    return schemas.describe(_adapter(kind), generator)
 
 
 def check(kind: Any) -> None:
