@@ -65,7 +65,7 @@ package protocol Feature: Sendable {
     /// Erases what it has about a person, for all principals, and names what it cannot erase. It must be safe to repeat. The
     /// person's jobs are erased before, and no new ones run. It is also called while the feature is off, if its schema is current.
     func forget(_ person: String, in store: FleetStore) async throws -> [Erasure]
-    /// What only this token can reach, such as `3 memories`. While it has something, it cannot be removed by itself.
+    /// What only this token can reach, such as `3 notes`. While it has something, it cannot be removed by itself.
     func holdings(of principal: String, in store: FleetStore) async throws -> [String]
     /// Deletes that, in the transaction that removes the token.
     func removeHoldings(of principal: String, in store: FleetStore) async throws

@@ -180,8 +180,8 @@ package struct RotateToken: ChangingOperation {
 package struct RemoveToken: ChangingOperation {
     package static let endpoint = Endpoint(
         .delete, "/v1/tokens/{name}", needs: .grant(.operate), .admin,
-        "Remove a token. Only an admin can remove an admin's token. If it owns tokens or memories, the answer is 409 `token_owns`.",
-        members: ["all": "Also remove the tokens that it owns, and delete the memories of all these tokens."],
+        "Remove a token. Only an admin can remove an admin's token. If it owns tokens or data, the answer is 409 `token_owns`.",
+        members: ["all": "Also remove the tokens that it owns, and delete the data that only these tokens can reach."],
         errors: [404, 409])
     let name: String
     let all: Bool?

@@ -98,7 +98,7 @@ extension Caller {
     package func producer(of type: JobType) -> String { has(Grant("read", type.name)) ? producer : namedProducer }
 
     private var namedProducer: String {
-        if user == nil { return "gaia http \(principal)" }
+        if user == nil { return "gaia http " + principal }
         let carried = grants.filter { ["read-file", "write-file", "credential", "command"].contains($0.kind) }
         let text = "\(Self.userProducer) [\(carried.map(\.description).sorted().joined(separator: " "))]"
         // The AMQP property `app_id` has the producer.

@@ -129,7 +129,7 @@ begin
             else 'other' end as way, gaia.claim_bytes(job) as bytes,
             -- A job that has begun its steps must be able to finish or undo them.
             state <> 'running' and steps = 0 and not steps_doubted and ends_as is null
-                and (coalesce(sender, producer) like 'gaia http %' or coalesce(sender, producer) like 'sql %') as needs_grants
+                and coalesce(sender, producer) ^@ any (array['gaia http ', 'sql ']) as needs_grants
         from gaia.job
         where subsystem = the_subsystem and key = given.key
           and (gaia.is_takeable(job) or state = 'running' and worker = entry.worker and epoch = entry.epoch)
