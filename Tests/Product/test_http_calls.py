@@ -174,7 +174,7 @@ def test_a_429_pauses_only_the_calls_with_its_credential_or_sender(rig: Credenti
     def call(sender: Fleet, path: str, *credentials: str) -> Any:
         payload = {"url": rig.site.bound + path, "credentials": list(credentials)}
         more = {"path": "data:paused"} if job_type == DOWNLOAD else {}
-        return sender.type(job_type).using(key=secrets.token_hex(8)).send(**payload, **more)
+        return sender.type(job_type).using(key=f"{job_type}/{secrets.token_hex(8)}").send(**payload, **more)
 
     def waits(job: Any) -> bool:
         until(job.record)
