@@ -141,7 +141,7 @@ final class LiveStream: Sendable {
             for delivery in batch {
                 if delivery.streamOffset != next || delivery.tag.generation != generation { isInDoubt = true }
                 (next, generation) = (delivery.streamOffset.map { $0 + 1 }, delivery.tag.generation)
-                checked?.bytes += delivery.bodyBytes + 512
+                checked?.bytes += Int(delivery.bodyBytes) + 512
             }
             let known = checked?.origin
             if isInDoubt || checked?.isOld != false {
