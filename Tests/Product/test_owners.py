@@ -5,7 +5,7 @@ import secrets
 import jwt
 import psycopg
 import pytest
-from rig import Rig
+from rig import ROOT, Rig
 from wire import JWT_SECRET, Client
 
 
@@ -112,3 +112,18 @@ def test_an_erasure_changes_only_the_lines_about_its_person(rig: Rig, is_from_fi
     ]
     assert rig.sql("select verb from gaia.operator_action where target = %s", person) == [("add token",)]
     assert rig.sql("select reason from gaia.pause where scope = %s", name) == [(f"until order {person} is paid",)]
+
+
+def test_the_migration_finds_the_owners_under_activity(rig: Rig) -> None:
+    name, connection = rig.subsystem, rig.servers.connection
+    ada = add(Client.of_new_web(rig), f"{name}-ada", "operate")
+    add(add(ada, f"{name}-spare", "operate"), f"{name}-deep", "operate")
+    add(ada, f"{name}-shop", "operate")
+    rig.gaia("token", "rotate", f"{name}-shop")
+    owners = "select name, array(select unnest(owners) order by 1) from gaia.token where starts_with(name, %s) order by name"
+    stored = rig.sql(owners, name)
+    with connection.transaction(force_rollback=True):
+        connection.execute("alter table gaia.token drop owners; drop table gaia.removed_token")
+        connection.execute((ROOT / "Sources/Web/FleetWeb/Schema/migration-2-owners.sql").read_bytes())
+        assert rig.sql(owners, name) == stored
+    assert [len(found) for _, found in stored] == [1, 3, 0, 2]
