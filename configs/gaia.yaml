@@ -262,6 +262,11 @@ browser:
   # ca_file: /etc/gaia/cas.pem
   # Where browsers keep their profiles, and the uploads and downloads of running jobs.
   profile_parent: /tmp
+  # Encrypts saved sign-ins, and is needed to save one. Give all workers the same key, and no other process. It is safer in
+  # GAIA_BROWSER_SIGN_IN_KEY or browser.sign_in_key_file.
+  # sign_in_key: a-random-text-of-at-least-32-bytes
+  # A file that contains the key.
+  # sign_in_key_file: /etc/gaia/secrets/sign-in-key
   # Addresses, ranges and host names that pages can reach although they are not public.
   # allow: [10.20.0.0/16, intranet.example]
 
