@@ -59,8 +59,8 @@ def by_amqp(rig: Rig, document: dict[str, Any]) -> str:
     properties = {"type": document["type"], "message_id": document["key"], "reply_to": queue, "headers": headers}
     message = {"properties": properties, "routing_key": document["type"], "payload": "{}", "payload_encoding": "string"}
     assert manage(rig, "POST", "exchanges/{host}/gaia.jobs/publish", message)["routed"]
-    data = json.loads(until(lambda: take(rig, queue))[0]["payload"])["data"]
-    return data["error"]["code"] if data.get("error") else data["outcome"]
+    event = json.loads(until(lambda: take(rig, queue))[0]["payload"])
+    return event["data"]["error"]["code"] if event["data"].get("error") else event["type"].rpartition(".")[2]
 
 
 def swift_worker(rig: Rig) -> None:
@@ -167,9 +167,9 @@ def test_a_run_goes_on_while_one_of_its_jobs_waits_in_a_queue(rig: Rig, admin: C
             [rig.servers.program, "enqueue", "--file", "-"], input=lines, text=True, env=rig.servers.environment, check=True
         )
     worker.report("complete", worker.claim(), output={})
-    assert admin.ok("GET", f"/v1/runs/{run}")["state"] == "running"
+    assert admin.ok("GET", f"/v1/runs/{run}")["run"]["state"] == "running"
     swift_worker(rig)
-    until(lambda: admin.ok("GET", f"/v1/runs/{run}")["state"] == "succeeded")
+    until(lambda: admin.ok("GET", f"/v1/runs/{run}")["run"]["state"] == "succeeded")
 
 
 @pytest.mark.parametrize("more", [[], ["write-file:*"]])
