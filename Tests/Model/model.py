@@ -80,6 +80,11 @@ class Model:
             self._end(job, "cancelled")
         return job
 
+    def repeat(self, job: Job, options: Options) -> None:
+        """A producer sends a job's key and payload again."""
+        if options.subject != job.subject:
+            raise Refused("the key belongs to a job for another subject")
+
     def check(self, key: str, options: Options) -> None:
         """Rule 10: what the fleet cannot do, it refuses when the job is sent."""
         if options.debounce and (options.run or options.after):

@@ -106,7 +106,7 @@ class Trial(Handlers):
             return
         if "reply_to" in document:
             self.awaited_replies[document["correlation_id"]] = model.jobs[key]
-        if is_paused and way != "sql" and not (options.group or options.after):
+        if is_paused and way == "amqp" and not options.group:
             self.in_broker.add(key)
 
     def burst(self, action: Action) -> None:
@@ -127,9 +127,13 @@ class Trial(Handlers):
     def repeat(self, action: Action) -> None:
         if job := self.choose(action, lambda job: job.key not in self.in_broker and job.key.startswith(self.prefix)):
             way = "sql" if "all" in self.model.paused else ["sql", "http", "amqp"][action.number % 3]
-            document = self.with_reply(self.document(job.key, Sketch(job.type), job.version))
-            self.both(f"send {job.key} again by {way}, with reply_to", lambda: None, lambda: self.lane.send(way, document))
-            self.awaited_replies[document["correlation_id"]] = job
+            # A message is refused only later.
+            subject = f"{self.prefix}other" if action.number % 4 == 3 and way != "amqp" else job.subject
+            options = Options(subject=subject)
+            document = self.with_reply(self.document(job.key, Sketch(job.type, options=options), job.version))
+            line = f"send {job.key} again by {way}, for {subject}, with reply_to"
+            if self.both(line, lambda: self.model.repeat(job, options), lambda: self.lane.send(way, document)):
+                self.awaited_replies[document["correlation_id"]] = job
 
     def signal(self, action: Action) -> None:
         def names(job: Job) -> list[str]:

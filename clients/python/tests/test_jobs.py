@@ -69,17 +69,15 @@ def test_a_refused_job_raises_an_error(rig: Rig) -> None:
         Fleet(f"http://127.0.0.1:{free_port()}", "token", retry_for=timedelta(0)).handle("a/b").result()
 
 
-def test_a_job_whose_key_was_taken_in_the_broker_does_not_get_the_other_result(rig: Rig) -> None:
+def test_the_key_of_a_job_that_waits_in_the_broker_is_taken(rig: Rig) -> None:
     rig.subsystem += "b"
-    rig.gaia("subsystem", "add", rig.subsystem)  # No Swift worker runs, so both jobs stay in the broker.
-    first, second = rig.send("echo", {"n": 1}), rig.send("echo", {"n": 2})
+    rig.gaia("subsystem", "add", rig.subsystem)  # No Swift worker runs, so the job stays in the broker.
+    first = rig.send("echo", {"n": 1})
+    with pytest.raises(FleetError, match="key_conflict"):
+        rig.send("echo", {"n": 2})
     rig.gaia("subsystem", "set", rig.subsystem, "--pull")
     rig.worker()
-    output = rig.fleet.handle(first.id).result(PATIENCE)
-    winner, loser = (first, second) if output == {"n": 1} else (second, first)
-    assert winner.result(PATIENCE) == output
-    with pytest.raises(FleetError, match="key_conflict"):
-        loser.result(PATIENCE)
+    assert first.result(PATIENCE) == {"n": 1}
 
 
 def test_the_fleet_has_the_schemas_that_the_types_command_prints(rig: Rig) -> None:
