@@ -116,15 +116,16 @@ struct JSONSchemaTests {
         #expect(schema.document(title: "a.b.v1", summary: "does it") == text, "the same text each time")
     }
 
-    @Test("The schema of a type without members allows any object")
-    func open() throws {
-        struct Open: JobParameters { static let type: JobType = "a.b.v1" }
+    @Test("The schema of a type without members allows none")
+    func empty() throws {
+        struct Empty: JobParameters { static let type: JobType = "a.b.v1" }
         let read = try JSONDecoder().decode(
-            Schema.self, from: Data(Open.schema.document(title: "a.b.v1", summary: "").utf8))
+            Schema.self,
+            from: Data(JobDefinition(Empty.self) { _, _ in }.schema.document(title: "a.b.v1", summary: "").utf8))
         #expect(read.flaws() == [])
         #expect(read.description == nil)
-        guard case .allowed(true)? = read.additional else {
-            Issue.record("more members must be allowed")
+        guard case .allowed(false)? = read.additional else {
+            Issue.record("other members must be refused")
             return
         }
     }

@@ -37,6 +37,17 @@ struct TypesCheckTests {
         #expect(try verdict(#"{"items":[{"type":"string"}]}"#, #"{"items":[{"type":"integer"}]}"#) == .breaks)
     }
 
+    @Test("A type that begins to refuse other members breaks no job that waits, also in a union")
+    func closing() throws {
+        for (old, new) in [("", "false"), ("true", "false")] {
+            func schema(_ additional: String) -> String {
+                let keyword = additional.isEmpty ? "" : #", "additionalProperties": \#(additional)"#
+                return #"{"properties": {"a": {"anyOf": [{"properties": {}\#(keyword)}]}}\#(keyword)}"#
+            }
+            #expect(try verdict(schema(old), schema(new)) == nil)
+        }
+    }
+
     @Test("To mark a path breaks no job that waits")
     func marks() throws {
         let schema = JSONSchema.object(["to": .string()])
@@ -50,8 +61,7 @@ struct TypesCheckTests {
         let required = JSONSchema.object(["a": .string()], required: ["a"])
         let closed = JSONSchema.object([:], additional: false)
         // Each of these allows more than the one before it.
-        var widenings: [(JSONSchema, JSONSchema)] = [(required, optional), (required, empty), (closed, empty)]
-        widenings.append((closed, .object(["a": .string()], additional: false)))
+        var widenings: [(JSONSchema, JSONSchema)] = [(required, optional), (required, empty)]
         widenings.append((.string(values: ["a"]), .string(values: ["a", "b"])))
         widenings.append((.string(lengthMax: 5), .string(lengthMax: 6)))
         widenings.append((.time(), .string()))
@@ -67,6 +77,10 @@ struct TypesCheckTests {
             rows.append(Row(narrow, wide, .workersFirst, .consumersFirst))
             rows.append(Row(wide, narrow, .breaks, .workersFirst))
         }
+        for wide in [empty, .object(["a": .string()], additional: false)] {
+            rows.append(Row(closed, wide, .workersFirst, .consumersFirst))
+        }
+        rows.append(Row(.object(["a": .string()], additional: false), closed, .fine, .workersFirst))
         rows.append(Row(empty, optional, .workersFirst, .fine))
         rows.append(Row(optional, empty, .fine, .fine))
         rows.append(Row(optional, .object(["a": .integer()]), .breaks, .breaks))

@@ -30,7 +30,7 @@ private struct WiderWork: JobParameters {
 /// ``Work`` in an earlier release, whose schema says that the number is positive.
 private struct NarrowWork: JobParameters {
     static let type = Work.type
-    static let schema = JSONSchema.object(["number": .integer(min: 0)])
+    static let schema = JSONSchema.object(["number": .integer(min: 0)], additional: true)
     static let definition = JobDefinition(NarrowWork.self) { (_: NarrowWork, _: JobContext) async throws -> Void in }
 
     var number: UInt

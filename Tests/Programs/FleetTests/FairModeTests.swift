@@ -12,7 +12,7 @@ import Testing
 /// ``Work`` in an earlier release, whose schema says that the number is below 10.
 private struct SmallWork: JobParameters {
     static let type = Work.type
-    static let schema = JSONSchema.object(["number": .integer(max: 9)])
+    static let schema = JSONSchema.object(["number": .integer(max: 9)], additional: true)
     static let definition = JobDefinition(SmallWork.self) { (_: SmallWork, _: JobContext) async throws -> Void in }
 
     var number: Int8
