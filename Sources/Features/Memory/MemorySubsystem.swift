@@ -86,7 +86,7 @@ struct EmbedParameters: JobParameters {
     typealias Output = [String: Int]
     static let type: JobType = "memory.embed.v1"
     static let schema = JSONSchema.object(
-        ["model": .string(), "dimensions": .integer()], required: ["model", "dimensions"])
+        ["model": .string(), "dimensions": .integer()], required: ["model", "dimensions"], additional: true)
     static let outputSchema = JSONSchema.object(
         ["embedded": .integer(), "refused": .integer()], required: ["embedded", "refused"])
 

@@ -140,7 +140,8 @@ package struct RecordParameters: JobParameters {
     package static let eventsMax = 2_000
     package static let schema = JSONSchema.object(
         ["app": Field.app, "events": .array(of: LearnerEvent.schema, description: "at most \(eventsMax)")],
-        required: ["app", "events"])
+        required: ["app", "events"]
+    ).allowingOtherMembers()
 
     let app: String
     let events: [Entry]
@@ -195,7 +196,7 @@ package struct RateParameters: JobParameters {
             "app": Field.app, "class": Field.classID, "learner": Field.learner, "lesson": Field.lesson,
             "rating": .integer(description: "5 is the best", min: 1, max: 5),
             "comment": .string(lengthMax: commentLengthMax),
-        ], required: ["app", "class", "learner", "lesson", "rating"])
+        ], required: ["app", "class", "learner", "lesson", "rating"], additional: true)
 
     let app, classID, learner, lesson: String
     let rating: Int
@@ -218,7 +219,8 @@ package struct RateParameters: JobParameters {
 /// `usability.review.v1`: looks at learners who send nothing, and deletes old data. The leading dispatcher enqueues it.
 struct ReviewParameters: JobParameters {
     static let type: JobType = "usability.review.v1"
-    static let schema = JSONSchema.object(["at": .time(description: "when it was enqueued")], required: ["at"])
+    static let schema = JSONSchema.object(
+        ["at": .time(description: "when it was enqueued")], required: ["at"], additional: true)
 
     let at: Date
 }

@@ -12,7 +12,10 @@ struct JobCheckTests {
         static let schema = JSONSchema.inferred(from: Work.self)
     }
 
-    private struct Lenient: JobParameters { static let type = Work.type }
+    private struct Lenient: JobParameters {
+        static let type = Work.type
+        static let schema = JSONSchema.any()
+    }
 
     private let work = JobTypeRecord(JobDefinition(Typed.self) { (_: Typed, _: JobContext) async throws -> Void in })
 

@@ -20,9 +20,10 @@ private struct Meal: JobParameters, Equatable {
 
 private struct StrictMeal: JobParameters {
     static let type = Meal.type
-    static let schema = JSONSchema.object([
-        "dishes": .array(of: .object(["name": .string(), "grams": .integer()], additional: false))
-    ])
+    static let schema = JSONSchema.object(
+        [
+            "dishes": .array(of: .object(["name": .string(), "grams": .integer()], additional: false))
+        ], additional: true)
     var dishes: [Meal.Dish]
 }
 
@@ -46,7 +47,7 @@ struct JobDefinitionTests {
 
     @Test("A payload is decoded, checked and run, and the output is encoded as JSON")
     func run() async throws {
-        let prepared = try definition.prepare(Array(#"{"table":1,"dishes":[{"name":"a/b","grams":5}],"else":0}"#.utf8))
+        let prepared = try definition.prepare(Array(#"{"table":1,"dishes":[{"name":"a/b","grams":5}]}"#.utf8))
         #expect(try await prepared(context) == #"["a/b","attempt 2"]"#)
         #expect(definition.type == Meal.type)
         #expect(context.idempotencyKey == "k")
