@@ -175,6 +175,7 @@ EXAMPLES = {
     "a cycle through a job from SQL is reported": [send(call(group="a")), send(way=1, group="a", after="success"), work()],
     "a replaced job outlives its successor": [*[send(group="a", debounce=70)] * 2, Action("cancel", pick=1)],
     "a failure does not interrupt an at-most-once step": [send(Instruction("beside")), work()],
+    "a repeat for another subject is refused": [send(subject="x"), *[Action("repeat", number=number) for number in (0, 3, 7)]],
     "a bulk cancel reaches the broker": [PAUSE, *[send(subject="x", way=2)] * 2, send(way=2), Action("bulk", number=6), RESUME],
     "a repeat gets its reply, and a timeout around a wait is refused": [send(Instruction("race")), Action("repeat")],
 }
