@@ -33,7 +33,8 @@ private struct Leader {
     func start(_ key: String, by owner: WorkerEpoch) async throws -> (Ownership, BacklogDelivery) {
         let jobs = try await store.pick(Pick(subsystem: "test", types: nil, owner: owner, id: key, wanted: 1)).jobs
         try #require(jobs.map(\.job.key) == [key])
-        return (try await ledger.own(key, by: owner), jobs[0].delivery)
+        let request = ClaimRequest(job: jobs[0].job, payload: Ledger.request(key).payload, attemptsMax: 5)
+        return (try #require(try await ledger.claim(request, by: owner).ownership), jobs[0].delivery)
     }
 
     func texts(_ sql: String) async throws -> [String] {

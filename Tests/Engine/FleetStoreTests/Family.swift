@@ -40,7 +40,10 @@ struct Family: Sendable {
     func start(_ key: String) async throws {
         let payload = try #require(try await ledger.lines("select payload from gaia.job where key = '\(key)'").first)
         try await ledger.pool.script("select fixture.set_payload_hash(gaia.text_hash('\(payload)'), array['\(key)'])")
-        let answer = try await ledger.claim(Ledger.request(key, payload: payload), by: owner)
+        var job = Ledger.request(key, payload: payload).job
+        job.subject = try await ledger.lines("select subject from gaia.job where key = '\(key)' and subject <> ''")
+            .first
+        let answer = try await ledger.claim(ClaimRequest(job: job, payload: payload, attemptsMax: 5), by: owner)
         try #require(answer.word == "claimed", "\(key) is \(answer)")
     }
 

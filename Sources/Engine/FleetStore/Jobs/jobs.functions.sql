@@ -129,7 +129,10 @@ create or replace function gaia.is_for_same_party(job gaia.job, the_subject text
 returns boolean
 language plpgsql stable as $$
 begin
-    if coalesce(job.subject, '') <> coalesce(the_subject, '') and not (job.erased and job.subject is null) then
+    -- A handler whose job is for nobody can wait for anybody's job.
+    if coalesce(job.subject, '') <> coalesce(the_subject, '') and not (job.erased and job.subject is null)
+        and not (is_inherited and the_subject is null)
+    then
         -- Parents with different subjects can share a child. So the subjects can differ if neither sender has named one.
         if the_subject is not null and not is_inherited or job.subject is not null and (
             job.parent_key is null or exists (select from gaia.parent_of(job) parent where parent.subject is distinct from job.subject))
