@@ -28,6 +28,7 @@ jobs:
   outcome.unstorable: [permanent, "The database refused the outcome of an attempt, for example because of a constraint of yours. The message says why. The kind is `unsafe` if a job that must not be repeated had succeeded."]
   output.too-large: [permanent, "The output of a built-in job that only reads is larger than `limits.output_bytes`. Ask for less, let it write a file, or raise the limit."]
   output.unstorable: [output, "The job has succeeded, but its output cannot be written as JSON, is larger than `limits.output_bytes`, or was refused by the database. This is a note in the list of errors."]
+  payload.invalid: [permanent, "The payload does not fit its type in a pull worker, or has a member that no release knows. Correct it, and retry the job."]
   poison: [permanent, "The job's worker was lost three times, the last time while it ran only this job."]
   pull-only: [permanent, A Swift worker got a job that only pull workers can run.]
   retried: [retried, An operator ran the job again. This is a note in the list of errors.]
