@@ -53,7 +53,8 @@ def add_schemas(document: dict[str, Any], shared: dict[str, Any], types: dict[st
 def check_names(document: dict[str, Any]) -> None:
     schemas = document["components"]["schemas"]
     headers = {name for schema in schemas.values() for name in schema.get("properties", {}) if name.startswith("x-gaia-")}
-    require_same(find(r'"(x-gaia-[a-z-]+)"'), headers, "headers", "amqp.yaml")
+    # Schemas have keywords with the same prefix.
+    require_same(set(find(r'"(x-gaia-[a-z-]+)"')) - set(find(r'Keyword = "(x-gaia-[a-z-]+)"')), headers, "headers", "amqp.yaml")
     events = [f"job.{kind}" for kind in cases("JobEvents.swift", "JobEvent")]
     events += [f"subject.{kind}" for kind in cases("JobEvents.swift", "SubjectEvent")]
     events += find(r'\.event\(\s*"([\w.]+)"') + find(r"into gaia\.outbox .*\s+values \('([\w.]+)'", "*.sql")
