@@ -93,11 +93,11 @@ def test_a_deletion_reaches_the_memory_jobs_that_have_stored_nothing(own: Rig) -
 
 
 def test_invalid_events_of_learners_are_reported(own: Rig) -> None:
-    worker = own.processes.start([own.servers.program, "worker"], own.servers.environment)
+    own.processes.start([own.servers.program, "worker"], own.servers.environment)
     event = {"id": "1", "learner": "ada", "class": "7b", "lesson": "sums", "kind": "help", "at": datetime.now(UTC).isoformat()}
     payload = json.dumps({"app": "maths", "events": [event, {"id": "2"}]})
     own.gaia("enqueue", "--type", "usability.record.v1", "--key", "batch", "--payload", payload, "--wait")
-    until(lambda: "1 of 2 events were rejected" in own.processes.log(worker))
+    until(lambda: "1 of 2 events were rejected" in own.gaia("job", "logs", "usability/batch"))
     status = [own.servers.program, "status"]
     until(lambda: b"1 of 2 in batch" in subprocess.run(status, env=own.servers.environment, capture_output=True).stdout)
 

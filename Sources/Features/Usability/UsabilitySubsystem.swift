@@ -82,7 +82,6 @@ package final class UsabilitySubsystem: Subsystem {
             throw JobFailure(.permanent, code: "usability.events", message: "no event is valid; \(problem)")
         }
         let share = "\(output.rejected) of \(batch.events.count)"
-        // A problem can quote what a learner has sent, and an erasure does not reach the worker's log.
         context.logger.warning("\(share) events were rejected; the job's output says why")
         let notice = "events were rejected, last \(share) in \(context.key): \(problem)"
         rejection.withLock { $0 = (notice, .now + Self.noticeTime) }
