@@ -873,19 +873,20 @@ components:
       properties:
         body: {description: 'a text, sent as UTF-8 unless the header Content-Type names another charset', type: string}
         body_base64: {description: 'bytes, in place of body', type: string}
-        body_file: {description: 'a file as root:path, in place of body', format: gaia-read-path, type: string}
+        body_file: {description: 'a file as root:path, in place of body', format: gaia-read-path, type: string, x-gaia-visible: true}
         credentials:
           description: names of credentials in the setting worker.credentials
-          items: {format: gaia-credential, maxLength: 200, type: string}
+          items: {format: gaia-credential, maxLength: 200, type: string, x-gaia-visible: true}
           type: array
         encoding: {description: 'the encoding of the response body, such as windows-1252; when absent, the declared charset', type: string}
         expected_status:
           description: the statuses that mean success; 200 to 299 when absent
-          items: {maximum: 599, minimum: 100, type: integer}
+          items: {maximum: 599, minimum: 100, type: integer, x-gaia-visible: true}
           type: array
         file: {description: 'the file for the body, as root:path; when absent, a path derived from the job''s key', format: gaia-write-path,
-          type: string}
-        follow_redirects: {description: maximum number of redirects to follow; none when absent, maximum: 20, minimum: 0, type: integer}
+          type: string, x-gaia-visible: true}
+        follow_redirects: {description: maximum number of redirects to follow; none when absent, maximum: 20, minimum: 0, type: integer,
+          x-gaia-visible: true}
         form:
           additionalProperties: {description: 'a string, or a list of strings to repeat the name'}
           description: the fields of a URL-encoded form, in place of body
@@ -894,11 +895,14 @@ components:
           additionalProperties: {description: 'a string, or a list of strings to repeat the name'}
           description: Idempotency-Key is added with the job's key, unless it is set here
           type: object
+        idempotent: {description: 'true if the server executes each Idempotency-Key once, so that a POST or PATCH can be sent again
+            after an unknown outcome; when absent, true for api.idempotent_hosts and for signed webhooks', type: boolean, x-gaia-visible: true}
         json: {description: 'a JSON body, in place of body'}
         method:
           description: GET when absent
           enum: [GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS, PROPFIND, PROPPATCH, MKCOL, COPY, MOVE, REPORT, SEARCH, QUERY, PURGE]
           type: string
+          x-gaia-visible: true
         multipart:
           description: the parts of a form with files, in place of body
           items:
@@ -906,7 +910,8 @@ components:
             properties:
               base64: {description: 'the content as bytes, in place of value', type: string}
               content_type: {description: 'application/octet-stream when absent, if the part has a filename', type: string}
-              file: {description: 'the content from a file, as root:path, in place of value', format: gaia-read-path, type: string}
+              file: {description: 'the content from a file, as root:path, in place of value', format: gaia-read-path, type: string,
+                x-gaia-visible: true}
               filename: {description: 'marks the part as a file; for file, the last name of its path when absent', type: string}
               name: {description: the name of the field; several parts can have the same, type: string}
               value: {description: the content as text, type: string}
@@ -917,29 +922,28 @@ components:
           description: where the response body goes; auto uses a file only for large ones, and is the default without file
           enum: [inline, file, auto]
           type: string
+          x-gaia-visible: true
         retry_status:
           description: 'statuses after which the job is retried, besides 408, 425, 429 and 5xx: 202, or 400 to 599'
-          items: {maximum: 599, minimum: 202, type: integer}
+          items: {maximum: 599, minimum: 202, type: integer, x-gaia-visible: true}
           type: array
         timeout_ms: {description: 'for the whole call with its redirects; when absent, 30000 and 1000 for each 256 KiB of a body with
-            files', maximum: 3600000, minimum: 1, type: integer}
+            files', maximum: 3600000, minimum: 1, type: integer, x-gaia-visible: true}
         url: {description: 'http:// or https://', format: uri, maxLength: 16384, type: string}
       required: [url]
       title: api.request.v1
       type: object
     api.request.v1.output:
-      additionalProperties: true
       properties:
         body: {type: string}
         body_base64: {type: string}
-        bytes: {type: integer}
-        duration_ms: {type: integer}
+        bytes: {type: integer, x-gaia-visible: true}
+        duration_ms: {type: integer, x-gaia-visible: true}
         encoding: {type: string}
         encoding_error: {type: string}
         file:
-          additionalProperties: true
           properties:
-            bytes: {type: integer}
+            bytes: {type: integer, x-gaia-visible: true}
             path: {type: string}
             sha256: {type: string}
           required: [bytes, path, sha256]
@@ -950,7 +954,7 @@ components:
             items: {type: string}
             type: array
           type: object
-        status: {type: integer}
+        status: {type: integer, x-gaia-visible: true}
         withheld:
           items: {type: string}
           type: array
@@ -960,7 +964,8 @@ components:
       additionalProperties: false
       description: 'runs steps in a browser: open, click, type, read; returns the result of each'
       properties:
-        fail_on_status: {description: whether a step fails if it opens a page with a status of 400 or higher, type: boolean}
+        fail_on_status: {description: whether a step fails if it opens a page whose status is no success; true when absent, type: boolean,
+          x-gaia-visible: true}
         page:
           additionalProperties: false
           description: how to request and show the page
@@ -971,13 +976,14 @@ components:
                 additionalProperties: false
                 properties:
                   domain: {type: string}
-                  http_only: {type: boolean}
+                  http_only: {type: boolean, x-gaia-visible: true}
                   name: {type: string}
                   path: {type: string}
                   same_site:
                     enum: [Strict, Lax, None]
                     type: string
-                  secure: {type: boolean}
+                    x-gaia-visible: true
+                  secure: {type: boolean, x-gaia-visible: true}
                   url: {description: where the cookie is sent; or use domain, format: uri, type: string}
                   value: {type: string}
                 required: [name, value]
@@ -985,13 +991,14 @@ components:
               type: array
             credentials:
               description: names of credentials in the setting worker.credentials
-              items: {format: gaia-credential, maxLength: 200, type: string}
+              items: {format: gaia-credential, maxLength: 200, type: string, x-gaia-visible: true}
               type: array
             dialogs:
               description: the answer to alert, confirm and prompt; when absent they are dismissed, and an action that asks a question
                 fails
               enum: [accept, dismiss]
               type: string
+              x-gaia-visible: true
             headers:
               additionalProperties: {type: string}
               description: sent only to the origins of the URLs in the job's parameters
@@ -999,22 +1006,23 @@ components:
             ignore:
               description: what does not fail the job, although it has not asked for it
               items:
-                enum: [downloads, new_tabs, file_choosers, invalid_forms, open_requests]
+                enum: [downloads, new_tabs, file_choosers, invalid_forms, open_requests, login_pages]
                 type: string
+                x-gaia-visible: true
               type: array
             locale: {description: a BCP 47 tag such as de-DE, type: string}
             sign_in: {description: start with the cookies and storage that a script has saved under this name, format: gaia-use-sign-in,
-              maxLength: 200, type: string}
+              maxLength: 200, type: string, x-gaia-visible: true}
             timezone: {description: 'a name of the time zone database, such as Europe/Berlin', type: string}
             user_agent: {description: Chromium's own when absent, maxLength: 8192, type: string}
             viewport:
               additionalProperties: false
               description: 1280 × 720 when absent
               properties:
-                height: {description: CSS pixels, maximum: 10000, minimum: 1, type: integer}
-                mobile: {description: 'use a phone''s layout, with touch', type: boolean}
-                scale: {description: device pixels per CSS pixel; 1 when absent, maximum: 4, minimum: 0.1, type: number}
-                width: {description: CSS pixels, maximum: 10000, minimum: 1, type: integer}
+                height: {description: CSS pixels, maximum: 10000, minimum: 1, type: integer, x-gaia-visible: true}
+                mobile: {description: 'use a phone''s layout, with touch', type: boolean, x-gaia-visible: true}
+                scale: {description: device pixels per CSS pixel; 1 when absent, maximum: 4, minimum: 0.1, type: number, x-gaia-visible: true}
+                width: {description: CSS pixels, maximum: 10000, minimum: 1, type: integer, x-gaia-visible: true}
               required: [height, width]
               type: object
           type: object
@@ -1023,121 +1031,127 @@ components:
             With never, an operator decides'
           enum: [never, always]
           type: string
+          x-gaia-visible: true
         save_sign_in:
           additionalProperties: false
           description: after the last step, save the cookies and storage for jobs that have this name in page.sign_in
           properties:
-            name: {description: an earlier sign-in with this name is replaced, format: gaia-save-sign-in, maxLength: 200, type: string}
+            name: {description: an earlier sign-in with this name is replaced, format: gaia-save-sign-in, maxLength: 200, type: string,
+              x-gaia-visible: true}
             origins:
               description: where it can be used, such as https://example.org; when absent, the origins of the script's URLs and of its
                 last page
               items: {format: uri, type: string}
               type: array
-            ttl_seconds: {description: how long later jobs can use it; 86400 when absent, maximum: 7776000, minimum: 1, type: integer}
+            ttl_seconds: {description: how long later jobs can use it; 86400 when absent, maximum: 7776000, minimum: 1, type: integer,
+              x-gaia-visible: true}
           required: [name]
           type: object
-        step_timeout_ms: {description: for each step without its own timeout_ms; 10000 when absent, maximum: 1200000, minimum: 1, type: integer}
+        step_timeout_ms: {description: for each step without its own timeout_ms; 10000 when absent, maximum: 1200000, minimum: 1, type: integer,
+          x-gaia-visible: true}
         steps:
           description: 1 to 200 steps, run in order
           items:
             additionalProperties: false
             properties:
-              background: {description: print background colours and images; true when absent, type: boolean}
-              checked: {description: 'check: the state that the box must have; true when absent', type: boolean}
-              clear: {description: 'type: clear the field first', type: boolean}
-              count: {description: 'click: 2 for a double click; 1 when absent', maximum: 3, minimum: 1, type: integer}
+              background: {description: print background colours and images; true when absent, type: boolean, x-gaia-visible: true}
+              checked: {description: 'check: the state that the box must have; true when absent', type: boolean, x-gaia-visible: true}
+              clear: {description: 'type: clear the field first', type: boolean, x-gaia-visible: true}
+              count: {description: 'click: 2 for a double click; 1 when absent', maximum: 3, minimum: 1, type: integer, x-gaia-visible: true}
               credential: {description: 'type: in place of text, a password in worker.credentials; the next step must send the form',
-                format: gaia-credential, maxLength: 200, type: string}
+                format: gaia-credential, maxLength: 200, type: string, x-gaia-visible: true}
               do:
                 description: the action; the other members depend on it
                 enum: [goto, click, type, press, select, check, upload, scroll, wait, read, evaluate, screenshot, pdf, close_tab]
                 type: string
+                x-gaia-visible: true
               download:
                 additionalProperties: false
                 description: the step must start a download, which is saved
                 properties:
                   file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', format: gaia-write-path,
-                    type: string}
+                    type: string, x-gaia-visible: true}
                 type: object
               expect: {description: 'type: what the field must have afterwards, if the page reformats the text', maxLength: 524288,
                 type: string}
               expression: {description: 'evaluate: JavaScript; a promise is awaited, the value must be JSON', maxLength: 262144, type: string}
               file: {description: 'the file, as root:path; a JPEG if it ends with .jpg or .jpeg; when absent, a path derived from the
-                  job''s key', format: gaia-write-path, type: string}
+                  job''s key', format: gaia-write-path, type: string, x-gaia-visible: true}
               files:
                 description: 'upload: the files, each as root:path'
-                items: {format: gaia-read-path, type: string}
+                items: {format: gaia-read-path, type: string, x-gaia-visible: true}
                 type: array
               frame: {description: run the step in the iframe with this CSS selector, type: string}
-              full_page: {description: 'capture the whole page, up to 16384 pixels, instead of the viewport', type: boolean}
+              full_page: {description: 'capture the whole page, up to 16384 pixels, instead of the viewport', type: boolean, x-gaia-visible: true}
               key: {description: 'press: a character, or a name such as Enter, ArrowDown or Control+A', type: string}
-              landscape: {type: boolean}
-              ms: {description: 'wait: time to wait', maximum: 600000, minimum: 0, type: integer}
-              new_tab: {description: 'the step must open a new tab, in which the script goes on until a step close_tab', type: boolean}
+              landscape: {type: boolean, x-gaia-visible: true}
+              ms: {description: 'wait: time to wait', maximum: 600000, minimum: 0, type: integer, x-gaia-visible: true}
+              new_tab: {description: 'the step must open a new tab, in which the script goes on until a step close_tab', type: boolean,
+                x-gaia-visible: true}
               paper:
                 description: when this and landscape are absent, the page's own size, or else a4
                 enum: [a3, a4, a5, letter, legal]
                 type: string
+                x-gaia-visible: true
               paste: {description: 'type: insert the whole text at once, without keys; for editors, and for texts above 10000 bytes',
-                type: boolean}
+                type: boolean, x-gaia-visible: true}
               selector: {description: 'a CSS selector of the element; optional for press, wait and goto', maxLength: 4096, type: string}
               state:
                 description: 'wait: the state of the element; visible when absent'
                 enum: [visible, attached, hidden]
                 type: string
+                x-gaia-visible: true
               text: {description: 'type: the text to type; wait: the text that the page must show', maxLength: 524288, type: string}
-              timeout_ms: {description: for this step; step_timeout_ms when absent, maximum: 1200000, minimum: 1, type: integer}
+              timeout_ms: {description: for this step; step_timeout_ms when absent, maximum: 1200000, minimum: 1, type: integer, x-gaia-visible: true}
               url: {description: 'goto: http:// or https://', format: uri, maxLength: 32768, type: string}
               values:
                 description: 'select: values or texts of the options'
                 items: {type: string}
                 type: array
-              verify: {description: 'type, select, check: whether the field must keep its new content; true when absent', type: boolean}
+              verify: {description: 'type, select, check: whether the field must keep its new content; true when absent', type: boolean,
+                x-gaia-visible: true}
               wait_until:
                 description: 'goto: when the page counts as loaded; load when absent, or selector if there is one'
                 enum: [domcontentloaded, load, network_idle, selector]
                 type: string
+                x-gaia-visible: true
             required: [do]
             type: object
           type: array
         timeout_ms: {description: 'for the whole script, from when it has a tab; when absent, 60000 and the time for typing', maximum: 1200000,
-          minimum: 1, type: integer}
+          minimum: 1, type: integer, x-gaia-visible: true}
       required: [steps]
       title: browser.script.v1
       type: object
     browser.script.v1.output:
-      additionalProperties: true
       properties:
-        duration_ms: {type: integer}
+        duration_ms: {type: integer, x-gaia-visible: true}
         final_url: {type: string}
         report:
-          additionalProperties: true
           properties:
             console_errors:
               items: {type: string}
               type: array
-            console_errors_total: {type: integer}
-            denied_downloads: {type: integer}
+            console_errors_total: {type: integer, x-gaia-visible: true}
+            denied_downloads: {type: integer, x-gaia-visible: true}
             dialogs:
               items:
-                additionalProperties: true
                 properties:
-                  accepted: {type: boolean}
+                  accepted: {type: boolean, x-gaia-visible: true}
                   message: {type: string}
                   type: {type: string}
                 required: [accepted, message, type]
                 type: object
               type: array
-            dialogs_total: {type: integer}
-            ignored_file_choosers: {type: integer}
-            popups: {type: integer}
+            dialogs_total: {type: integer, x-gaia-visible: true}
+            ignored_file_choosers: {type: integer, x-gaia-visible: true}
+            popups: {type: integer, x-gaia-visible: true}
             refused_hosts:
               items: {type: string}
               type: array
           required: [denied_downloads, dialogs, dialogs_total, popups, refused_hosts]
           type: object
         sign_in:
-          additionalProperties: true
           properties:
             expires_at: {type: string}
             name: {type: string}
@@ -1151,18 +1165,16 @@ components:
           type: object
         steps:
           items:
-            additionalProperties: true
             properties:
               do:
                 enum: [goto, click, type, press, select, check, upload, scroll, wait, read, evaluate, screenshot, pdf, close_tab]
                 type: string
+                x-gaia-visible: true
               download:
-                additionalProperties: true
                 properties:
                   file:
-                    additionalProperties: true
                     properties:
-                      bytes: {type: integer}
+                      bytes: {type: integer, x-gaia-visible: true}
                       path: {type: string}
                       sha256: {type: string}
                     required: [bytes, path, sha256]
@@ -1172,39 +1184,35 @@ components:
                 type: object
               files:
                 items:
-                  additionalProperties: true
                   properties:
-                    bytes: {type: integer}
+                    bytes: {type: integer, x-gaia-visible: true}
                     path: {type: string}
                   required: [bytes, path]
                   type: object
                 type: array
-              ms: {type: integer}
+              ms: {type: integer, x-gaia-visible: true}
               pdf:
-                additionalProperties: true
                 properties:
-                  bytes: {type: integer}
+                  bytes: {type: integer, x-gaia-visible: true}
                   path: {type: string}
                   sha256: {type: string}
                 required: [bytes, path, sha256]
                 type: object
               screenshot:
-                additionalProperties: true
                 properties:
-                  cut: {type: boolean}
+                  cut: {type: boolean, x-gaia-visible: true}
                   file:
-                    additionalProperties: true
                     properties:
-                      bytes: {type: integer}
+                      bytes: {type: integer, x-gaia-visible: true}
                       path: {type: string}
                       sha256: {type: string}
                     required: [bytes, path, sha256]
                     type: object
-                  height: {type: integer}
-                  width: {type: integer}
+                  height: {type: integer, x-gaia-visible: true}
+                  width: {type: integer, x-gaia-visible: true}
                 required: [cut, file, height, width]
                 type: object
-              status: {type: integer}
+              status: {type: integer, x-gaia-visible: true}
               url: {type: string}
               value: {}
               values:
@@ -1228,11 +1236,11 @@ components:
           description: the URL, its page or evaluate must start a download, which is saved
           properties:
             file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', format: gaia-write-path,
-              type: string}
+              type: string, x-gaia-visible: true}
           type: object
         evaluate: {description: 'JavaScript, evaluated in the page; a promise is awaited, the value must be JSON', maxLength: 262144,
           type: string}
-        fail_on_status: {description: whether a status of 400 or higher fails the job, type: boolean}
+        fail_on_status: {description: whether a status that is no success fails the job; true when absent, type: boolean, x-gaia-visible: true}
         page:
           additionalProperties: false
           description: how to request and show the page
@@ -1243,13 +1251,14 @@ components:
                 additionalProperties: false
                 properties:
                   domain: {type: string}
-                  http_only: {type: boolean}
+                  http_only: {type: boolean, x-gaia-visible: true}
                   name: {type: string}
                   path: {type: string}
                   same_site:
                     enum: [Strict, Lax, None]
                     type: string
-                  secure: {type: boolean}
+                    x-gaia-visible: true
+                  secure: {type: boolean, x-gaia-visible: true}
                   url: {description: where the cookie is sent; or use domain, format: uri, type: string}
                   value: {type: string}
                 required: [name, value]
@@ -1257,13 +1266,14 @@ components:
               type: array
             credentials:
               description: names of credentials in the setting worker.credentials
-              items: {format: gaia-credential, maxLength: 200, type: string}
+              items: {format: gaia-credential, maxLength: 200, type: string, x-gaia-visible: true}
               type: array
             dialogs:
               description: the answer to alert, confirm and prompt; when absent they are dismissed, and an action that asks a question
                 fails
               enum: [accept, dismiss]
               type: string
+              x-gaia-visible: true
             headers:
               additionalProperties: {type: string}
               description: sent only to the origins of the URLs in the job's parameters
@@ -1271,22 +1281,23 @@ components:
             ignore:
               description: what does not fail the job, although it has not asked for it
               items:
-                enum: [downloads, new_tabs, file_choosers, invalid_forms, open_requests]
+                enum: [downloads, new_tabs, file_choosers, invalid_forms, open_requests, login_pages]
                 type: string
+                x-gaia-visible: true
               type: array
             locale: {description: a BCP 47 tag such as de-DE, type: string}
             sign_in: {description: start with the cookies and storage that a script has saved under this name, format: gaia-use-sign-in,
-              maxLength: 200, type: string}
+              maxLength: 200, type: string, x-gaia-visible: true}
             timezone: {description: 'a name of the time zone database, such as Europe/Berlin', type: string}
             user_agent: {description: Chromium's own when absent, maxLength: 8192, type: string}
             viewport:
               additionalProperties: false
               description: 1280 × 720 when absent
               properties:
-                height: {description: CSS pixels, maximum: 10000, minimum: 1, type: integer}
-                mobile: {description: 'use a phone''s layout, with touch', type: boolean}
-                scale: {description: device pixels per CSS pixel; 1 when absent, maximum: 4, minimum: 0.1, type: number}
-                width: {description: CSS pixels, maximum: 10000, minimum: 1, type: integer}
+                height: {description: CSS pixels, maximum: 10000, minimum: 1, type: integer, x-gaia-visible: true}
+                mobile: {description: 'use a phone''s layout, with touch', type: boolean, x-gaia-visible: true}
+                scale: {description: device pixels per CSS pixel; 1 when absent, maximum: 4, minimum: 0.1, type: number, x-gaia-visible: true}
+                width: {description: CSS pixels, maximum: 10000, minimum: 1, type: integer, x-gaia-visible: true}
               required: [height, width]
               type: object
           type: object
@@ -1294,53 +1305,54 @@ components:
           additionalProperties: false
           description: print the page to a PDF file
           properties:
-            background: {description: print background colours and images; true when absent, type: boolean}
+            background: {description: print background colours and images; true when absent, type: boolean, x-gaia-visible: true}
             file: {description: 'the file, as root:path; when absent, a path derived from the job''s key', format: gaia-write-path,
-              type: string}
-            landscape: {type: boolean}
+              type: string, x-gaia-visible: true}
+            landscape: {type: boolean, x-gaia-visible: true}
             paper:
               description: when this and landscape are absent, the page's own size, or else a4
               enum: [a3, a4, a5, letter, legal]
               type: string
+              x-gaia-visible: true
           type: object
         retry_status:
           description: 'statuses after which the job is retried, besides 408, 425, 429 and 5xx: 202, or 400 to 599'
-          items: {maximum: 599, minimum: 202, type: integer}
+          items: {maximum: 599, minimum: 202, type: integer, x-gaia-visible: true}
           type: array
         screenshot:
           additionalProperties: false
           description: take a screenshot, as a PNG or JPEG file
           properties:
             file: {description: 'the file, as root:path; a JPEG if it ends with .jpg or .jpeg; when absent, a path derived from the
-                job''s key', format: gaia-write-path, type: string}
-            full_page: {description: 'capture the whole page, up to 16384 pixels, instead of the viewport', type: boolean}
+                job''s key', format: gaia-write-path, type: string, x-gaia-visible: true}
+            full_page: {description: 'capture the whole page, up to 16384 pixels, instead of the viewport', type: boolean, x-gaia-visible: true}
           type: object
         selector: {description: a CSS selector; the page counts as loaded when a matching element is visible, maxLength: 4096, type: string}
-        timeout_ms: {description: 'for the whole visit, from when it has a tab; 30000 when absent', maximum: 240000, minimum: 1, type: integer}
+        timeout_ms: {description: 'for the whole visit, from when it has a tab; 30000 when absent', maximum: 240000, minimum: 1, type: integer,
+          x-gaia-visible: true}
         url: {description: 'http:// or https://', format: uri, maxLength: 32768, type: string}
         wait_until:
           description: when the page counts as loaded; load when absent, or selector if there is one
           enum: [domcontentloaded, load, network_idle, selector]
           type: string
+          x-gaia-visible: true
         want:
           description: what to return in addition to title, status and final URL
           items:
             enum: [text, html, links, console_errors]
             type: string
+            x-gaia-visible: true
           type: array
       required: [url]
       title: browser.visit.v1
       type: object
     browser.visit.v1.output:
-      additionalProperties: true
       properties:
         download:
-          additionalProperties: true
           properties:
             file:
-              additionalProperties: true
               properties:
-                bytes: {type: integer}
+                bytes: {type: integer, x-gaia-visible: true}
                 path: {type: string}
                 sha256: {type: string}
               required: [bytes, path, sha256]
@@ -1348,16 +1360,14 @@ components:
             name: {type: string}
           required: [file]
           type: object
-        duration_ms: {type: integer}
+        duration_ms: {type: integer, x-gaia-visible: true}
         final_url: {type: string}
         html:
-          additionalProperties: true
           properties:
-            bytes: {type: integer}
+            bytes: {type: integer, x-gaia-visible: true}
             file:
-              additionalProperties: true
               properties:
-                bytes: {type: integer}
+                bytes: {type: integer, x-gaia-visible: true}
                 path: {type: string}
                 sha256: {type: string}
               required: [bytes, path, sha256]
@@ -1367,73 +1377,65 @@ components:
           type: object
         links:
           items:
-            additionalProperties: true
             properties:
               text: {type: string}
               url: {type: string}
             required: [text, url]
             type: object
           type: array
-        links_total: {type: integer}
+        links_total: {type: integer, x-gaia-visible: true}
         pdf:
-          additionalProperties: true
           properties:
-            bytes: {type: integer}
+            bytes: {type: integer, x-gaia-visible: true}
             path: {type: string}
             sha256: {type: string}
           required: [bytes, path, sha256]
           type: object
         report:
-          additionalProperties: true
           properties:
             console_errors:
               items: {type: string}
               type: array
-            console_errors_total: {type: integer}
-            denied_downloads: {type: integer}
+            console_errors_total: {type: integer, x-gaia-visible: true}
+            denied_downloads: {type: integer, x-gaia-visible: true}
             dialogs:
               items:
-                additionalProperties: true
                 properties:
-                  accepted: {type: boolean}
+                  accepted: {type: boolean, x-gaia-visible: true}
                   message: {type: string}
                   type: {type: string}
                 required: [accepted, message, type]
                 type: object
               type: array
-            dialogs_total: {type: integer}
-            ignored_file_choosers: {type: integer}
-            popups: {type: integer}
+            dialogs_total: {type: integer, x-gaia-visible: true}
+            ignored_file_choosers: {type: integer, x-gaia-visible: true}
+            popups: {type: integer, x-gaia-visible: true}
             refused_hosts:
               items: {type: string}
               type: array
           required: [denied_downloads, dialogs, dialogs_total, popups, refused_hosts]
           type: object
         screenshot:
-          additionalProperties: true
           properties:
-            cut: {type: boolean}
+            cut: {type: boolean, x-gaia-visible: true}
             file:
-              additionalProperties: true
               properties:
-                bytes: {type: integer}
+                bytes: {type: integer, x-gaia-visible: true}
                 path: {type: string}
                 sha256: {type: string}
               required: [bytes, path, sha256]
               type: object
-            height: {type: integer}
-            width: {type: integer}
+            height: {type: integer, x-gaia-visible: true}
+            width: {type: integer, x-gaia-visible: true}
           required: [cut, file, height, width]
           type: object
-        status: {type: integer}
+        status: {type: integer, x-gaia-visible: true}
         text:
-          additionalProperties: true
           properties:
-            bytes: {type: integer}
+            bytes: {type: integer, x-gaia-visible: true}
             file:
-              additionalProperties: true
               properties:
-                bytes: {type: integer}
+                bytes: {type: integer, x-gaia-visible: true}
                 path: {type: string}
                 sha256: {type: string}
               required: [bytes, path, sha256]
@@ -1454,50 +1456,49 @@ components:
       properties:
         content: {description: text to write; give either this or content_base64, type: string}
         content_base64: {description: 'bytes to write, in Base64', type: string}
-        create: {description: create a missing file; true when absent, type: boolean}
+        create: {description: create a missing file; true when absent, type: boolean, x-gaia-visible: true}
         encoding: {description: 'the file''s encoding, such as windows-1252, utf-16 or shift_jis; utf-8 when absent', type: string}
-        exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
+        exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean, x-gaia-visible: true}
         mode: {description: 'permissions of a new file, in octal; 0640 when absent', type: string}
-        parents: {description: 'create missing directories, which a bucket does not need; false when absent', type: boolean}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
+        parents: {description: 'create missing directories, which a bucket does not need; false when absent', type: boolean, x-gaia-visible: true}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string, x-gaia-visible: true}
       required: [path]
       title: file.append.v1
       type: object
     file.append.v1.output:
-      additionalProperties: true
       properties:
-        bytes: {type: integer}
-        length: {type: integer}
-        offset: {type: integer}
+        bytes: {type: integer, x-gaia-visible: true}
+        length: {type: integer, x-gaia-visible: true}
+        offset: {type: integer, x-gaia-visible: true}
         path: {type: string}
-        repeated: {type: boolean}
+        repeated: {type: boolean, x-gaia-visible: true}
       required: [bytes, length, offset, path, repeated]
       type: object
     file.copy.v1:
       additionalProperties: false
       description: copies a file or a directory; each file appears complete or not at all
       properties:
-        exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
-        from: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
+        exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean, x-gaia-visible: true}
+        from: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string, x-gaia-visible: true}
         mode: {description: 'permissions in octal, such as 0644; when absent, those of the replaced file or 0640, but no wider than
             a copy''s source', type: string}
-        parents: {description: 'create missing directories, which a bucket does not need; false when absent', type: boolean}
-        recursive: {description: copy a directory with its contents; false when absent, type: boolean}
-        to: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
+        parents: {description: 'create missing directories, which a bucket does not need; false when absent', type: boolean, x-gaia-visible: true}
+        recursive: {description: copy a directory with its contents; false when absent, type: boolean, x-gaia-visible: true}
+        to: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string, x-gaia-visible: true}
         when:
           description: whether the target must not exist (absent), must exist (present), or either (any, the default)
           enum: [any, absent, present]
           type: string
+          x-gaia-visible: true
       required: [from, to]
       title: file.copy.v1
       type: object
     file.copy.v1.output:
-      additionalProperties: true
       properties:
-        bytes: {type: integer}
-        files: {type: integer}
+        bytes: {type: integer, x-gaia-visible: true}
+        files: {type: integer, x-gaia-visible: true}
         from: {type: string}
-        repeated: {type: boolean}
+        repeated: {type: boolean, x-gaia-visible: true}
         to: {type: string}
       required: [bytes, files, from, repeated, to]
       type: object
@@ -1505,21 +1506,21 @@ components:
       additionalProperties: false
       description: deletes a file or a directory
       properties:
-        exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
+        exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean, x-gaia-visible: true}
         missing:
           description: 'if the path does not exist: done, the default, means that the job succeeds; error, that it fails'
           enum: [done, error]
           type: string
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
-        recursive: {description: delete a directory with its contents; false when absent, type: boolean}
+          x-gaia-visible: true
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string, x-gaia-visible: true}
+        recursive: {description: delete a directory with its contents; false when absent, type: boolean, x-gaia-visible: true}
       required: [path]
       title: file.delete.v1
       type: object
     file.delete.v1.output:
-      additionalProperties: true
       properties:
         path: {type: string}
-        removed: {type: integer}
+        removed: {type: integer, x-gaia-visible: true}
       required: [path, removed]
       type: object
     file.hash.v1:
@@ -1530,18 +1531,19 @@ components:
           description: sha256 when absent; md5, sha1 and crc32 detect accidental changes, not attacks
           enum: [sha256, sha512, sha1, md5, crc32]
           type: string
+          x-gaia-visible: true
         expected: {description: hexadecimal digits; the job fails if the file has another checksum, type: string}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string, x-gaia-visible: true}
       required: [path]
       title: file.hash.v1
       type: object
     file.hash.v1.output:
-      additionalProperties: true
       properties:
         algorithm:
           enum: [sha256, sha512, sha1, md5, crc32]
           type: string
-        bytes: {type: integer}
+          x-gaia-visible: true
+        bytes: {type: integer, x-gaia-visible: true}
         digest: {type: string}
         path: {type: string}
       required: [algorithm, bytes, digest, path]
@@ -1551,34 +1553,35 @@ components:
       description: lists a directory, by pattern and depth, in pages
       properties:
         cursor: {description: next_cursor of the previous page, maxLength: 4000, type: string}
-        depth: {description: 'levels to list; 1, the directory''s own entries, when absent', maximum: 128, minimum: 1, type: integer}
+        depth: {description: 'levels to list; 1, the directory''s own entries, when absent', maximum: 128, minimum: 1, type: integer,
+          x-gaia-visible: true}
         glob: {description: 'a pattern for names, such as *.txt or *.{png,jpg}; with a / for paths under the directory, such as **/a/*.txt',
           maxLength: 256, type: string}
-        limit: {description: page size, minimum: 1, type: integer}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
+        limit: {description: page size, minimum: 1, type: integer, x-gaia-visible: true}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string, x-gaia-visible: true}
         types:
           description: kinds of entries to return; all when absent
           items:
             enum: [file, directory, symlink, other]
             type: string
+            x-gaia-visible: true
           type: array
       required: [path]
       title: file.list.v1
       type: object
     file.list.v1.output:
-      additionalProperties: true
       properties:
         entries:
           items:
-            additionalProperties: true
             properties:
-              bytes: {type: integer}
+              bytes: {type: integer, x-gaia-visible: true}
               mode: {type: string}
-              modified_ms: {type: integer}
+              modified_ms: {type: integer, x-gaia-visible: true}
               path: {type: string}
               type:
                 enum: [file, directory, symlink, other]
                 type: string
+                x-gaia-visible: true
             required: [bytes, path, type]
             type: object
           type: array
@@ -1590,24 +1593,24 @@ components:
       additionalProperties: false
       description: moves or renames a file
       properties:
-        exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
-        from: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
-        parents: {description: 'create missing directories, which a bucket does not need; false when absent', type: boolean}
-        to: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
+        exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean, x-gaia-visible: true}
+        from: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string, x-gaia-visible: true}
+        parents: {description: 'create missing directories, which a bucket does not need; false when absent', type: boolean, x-gaia-visible: true}
+        to: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string, x-gaia-visible: true}
         when:
           description: whether the target must not exist (absent), must exist (present), or either (any, the default)
           enum: [any, absent, present]
           type: string
+          x-gaia-visible: true
       required: [from, to]
       title: file.move.v1
       type: object
     file.move.v1.output:
-      additionalProperties: true
       properties:
-        bytes: {type: integer}
-        copied: {type: boolean}
+        bytes: {type: integer, x-gaia-visible: true}
+        copied: {type: boolean, x-gaia-visible: true}
         from: {type: string}
-        repeated: {type: boolean}
+        repeated: {type: boolean, x-gaia-visible: true}
         to: {type: string}
       required: [bytes, copied, from, repeated, to]
       type: object
@@ -1622,32 +1625,30 @@ components:
         cursor: {description: next_cursor of the previous page, maxLength: 400, type: string}
         delimiter: {description: one ASCII character; a comma when absent, type: string}
         encoding: {description: 'the file''s encoding, such as windows-1252, utf-16 or shift_jis; utf-8 when absent', type: string}
-        header: {description: whether the table starts with the names of its columns; true when absent, type: boolean}
-        limit: {description: maximum number of rows; a page never has more than 1000, minimum: 1, type: integer}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
+        header: {description: whether the table starts with the names of its columns; true when absent, type: boolean, x-gaia-visible: true}
+        limit: {description: maximum number of rows; a page never has more than 1000, minimum: 1, type: integer, x-gaia-visible: true}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string, x-gaia-visible: true}
         quote: {description: 'one ASCII character, or empty if no field is quoted; " when absent', type: string}
-        skip_lines: {description: lines before the table; 0 when absent, maximum: 1000, minimum: 0, type: integer}
-        skip_malformed: {description: list bad rows in malformed instead of failing; false when absent, type: boolean}
+        skip_lines: {description: lines before the table; 0 when absent, maximum: 1000, minimum: 0, type: integer, x-gaia-visible: true}
+        skip_malformed: {description: list bad rows in malformed instead of failing; false when absent, type: boolean, x-gaia-visible: true}
       required: [path]
       title: file.parse-csv.v1
       type: object
     file.parse-csv.v1.output:
-      additionalProperties: true
       properties:
-        blank_lines: {type: integer}
-        bytes_read: {type: integer}
+        blank_lines: {type: integer, x-gaia-visible: true}
+        bytes_read: {type: integer, x-gaia-visible: true}
         columns:
           items: {type: string}
           type: array
-        first_row: {type: integer}
+        first_row: {type: integer, x-gaia-visible: true}
         malformed:
           items:
-            additionalProperties: true
             properties:
-              last_line: {type: integer}
-              line: {type: integer}
+              last_line: {type: integer, x-gaia-visible: true}
+              line: {type: integer, x-gaia-visible: true}
               problem: {type: string}
-              row: {type: integer}
+              row: {type: integer, x-gaia-visible: true}
             required: [last_line, line, problem, row]
             type: object
           type: array
@@ -1668,34 +1669,34 @@ components:
           description: json, when absent, returns one value; array and ndjson return pages
           enum: [json, array, ndjson]
           type: string
-        growing: {description: 'ndjson: lines are still appended, so each page has a next_cursor; false when absent', type: boolean}
-        limit: {description: maximum number of rows; a page never has more than 1000, minimum: 1, type: integer}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
+          x-gaia-visible: true
+        growing: {description: 'ndjson: lines are still appended, so each page has a next_cursor; false when absent', type: boolean,
+          x-gaia-visible: true}
+        limit: {description: maximum number of rows; a page never has more than 1000, minimum: 1, type: integer, x-gaia-visible: true}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string, x-gaia-visible: true}
         pointer: {description: 'RFC 6901, such as /packages/0/name; the whole document when absent', type: string}
-        skip_malformed: {description: list bad rows in malformed instead of failing; false when absent, type: boolean}
-        whole: {description: 'json: check the rest of the document after the value was found; false when absent', type: boolean}
+        skip_malformed: {description: list bad rows in malformed instead of failing; false when absent, type: boolean, x-gaia-visible: true}
+        whole: {description: 'json: check the rest of the document after the value was found; false when absent', type: boolean, x-gaia-visible: true}
       required: [path]
       title: file.parse-json.v1
       type: object
     file.parse-json.v1.output:
-      additionalProperties: true
       properties:
-        bytes_read: {type: integer}
-        first_row: {type: integer}
-        found: {type: boolean}
+        bytes_read: {type: integer, x-gaia-visible: true}
+        first_row: {type: integer, x-gaia-visible: true}
+        found: {type: boolean, x-gaia-visible: true}
         kind: {type: string}
         malformed:
           items:
-            additionalProperties: true
             properties:
-              last_line: {type: integer}
-              line: {type: integer}
+              last_line: {type: integer, x-gaia-visible: true}
+              line: {type: integer, x-gaia-visible: true}
               problem: {type: string}
-              row: {type: integer}
+              row: {type: integer, x-gaia-visible: true}
             required: [last_line, line, problem, row]
             type: object
           type: array
-        missing: {type: integer}
+        missing: {type: integer, x-gaia-visible: true}
         next_cursor: {type: string}
         path: {type: string}
         value: {}
@@ -1708,21 +1709,19 @@ components:
       additionalProperties: false
       description: finds what an XPath matches in an XML document
       properties:
-        limit: {description: maximum number of findings, minimum: 1, type: integer}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
-        skip: {description: matches to skip; 0 when absent, minimum: 0, type: integer}
-        whole: {description: 'read the whole document, to check it and count all matches; false when absent', type: boolean}
+        limit: {description: maximum number of findings, minimum: 1, type: integer, x-gaia-visible: true}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string, x-gaia-visible: true}
+        skip: {description: matches to skip; 0 when absent, minimum: 0, type: integer, x-gaia-visible: true}
+        whole: {description: 'read the whole document, to check it and count all matches; false when absent', type: boolean, x-gaia-visible: true}
         xpath: {description: 'such as //book[@lang=''de'']/title; docs/reference/jobs/file.md describes the supported subset', type: string}
       required: [path, xpath]
       title: file.parse-xml.v1
       type: object
     file.parse-xml.v1.output:
-      additionalProperties: true
       properties:
-        bytes_read: {type: integer}
+        bytes_read: {type: integer, x-gaia-visible: true}
         findings:
           items:
-            additionalProperties: true
             properties:
               attributes:
                 additionalProperties: {type: string}
@@ -1732,8 +1731,8 @@ components:
             required: [name, text]
             type: object
           type: array
-        matches: {type: integer}
-        more: {type: boolean}
+        matches: {type: integer, x-gaia-visible: true}
+        more: {type: boolean, x-gaia-visible: true}
         path: {type: string}
       required: [bytes_read, findings, matches, more, path]
       type: object
@@ -1743,22 +1742,21 @@ components:
       properties:
         encoding: {description: 'the file''s encoding, such as windows-1252, or base64; auto, when absent, is base64 unless it is UTF-8
             text', type: string}
-        length: {description: maximum number of bytes; 262144 when absent, minimum: 1, type: integer}
-        offset: {description: 'where to start, in bytes; 0 when absent', minimum: 0, type: integer}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
+        length: {description: maximum number of bytes; 262144 when absent, minimum: 1, type: integer, x-gaia-visible: true}
+        offset: {description: 'where to start, in bytes; 0 when absent', minimum: 0, type: integer, x-gaia-visible: true}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string, x-gaia-visible: true}
       required: [path]
       title: file.read.v1
       type: object
     file.read.v1.output:
-      additionalProperties: true
       properties:
-        bytes: {type: integer}
+        bytes: {type: integer, x-gaia-visible: true}
         content: {type: string}
         content_base64: {type: string}
         encoding: {type: string}
-        length: {type: integer}
-        next_offset: {type: integer}
-        offset: {type: integer}
+        length: {type: integer, x-gaia-visible: true}
+        next_offset: {type: integer, x-gaia-visible: true}
+        offset: {type: integer, x-gaia-visible: true}
         path: {type: string}
       required: [bytes, encoding, length, offset, path]
       type: object
@@ -1766,24 +1764,24 @@ components:
       additionalProperties: false
       description: returns type, size, time and permissions of a file or directory
       properties:
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-read-path, maxLength: 4000, type: string, x-gaia-visible: true}
       required: [path]
       title: file.stat.v1
       type: object
     file.stat.v1.output:
-      additionalProperties: true
       properties:
-        bytes: {type: integer}
-        exists: {type: boolean}
-        group_id: {type: integer}
-        links: {type: integer}
+        bytes: {type: integer, x-gaia-visible: true}
+        exists: {type: boolean, x-gaia-visible: true}
+        group_id: {type: integer, x-gaia-visible: true}
+        links: {type: integer, x-gaia-visible: true}
         mode: {type: string}
-        modified_ms: {type: integer}
+        modified_ms: {type: integer, x-gaia-visible: true}
         path: {type: string}
         type:
           enum: [file, directory, symlink, other]
           type: string
-        user_id: {type: integer}
+          x-gaia-visible: true
+        user_id: {type: integer, x-gaia-visible: true}
       required: [exists, path]
       type: object
     file.write.v1:
@@ -1793,24 +1791,24 @@ components:
         content: {description: text to write; give either this or content_base64, type: string}
         content_base64: {description: 'bytes to write, in Base64', type: string}
         encoding: {description: 'the file''s encoding, such as windows-1252, utf-16 or shift_jis; utf-8 when absent', type: string}
-        exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean}
+        exclusive: {description: hold the fleet's lock file/PATH while the job runs; false when absent, type: boolean, x-gaia-visible: true}
         mode: {description: 'permissions in octal, such as 0644; when absent, those of the replaced file or 0640, but no wider than
             a copy''s source', type: string}
-        parents: {description: 'create missing directories, which a bucket does not need; false when absent', type: boolean}
-        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string}
+        parents: {description: 'create missing directories, which a bucket does not need; false when absent', type: boolean, x-gaia-visible: true}
+        path: {description: 'ROOT:PATH, such as data:lessons/1.json', format: gaia-write-path, maxLength: 4000, type: string, x-gaia-visible: true}
         when:
           description: whether the target must not exist (absent), must exist (present), or either (any, the default)
           enum: [any, absent, present]
           type: string
+          x-gaia-visible: true
       required: [path]
       title: file.write.v1
       type: object
     file.write.v1.output:
-      additionalProperties: true
       properties:
-        bytes: {type: integer}
+        bytes: {type: integer, x-gaia-visible: true}
         path: {type: string}
-        repeated: {type: boolean}
+        repeated: {type: boolean, x-gaia-visible: true}
         sha256: {type: string}
       required: [bytes, path, repeated, sha256]
       type: object
@@ -1818,12 +1816,12 @@ components:
       additionalProperties: true
       description: does nothing; for tests and benchmarks
       properties:
-        limit: {description: a rate limit of the fleet; the job takes one unit, type: string}
-        lines: {description: how many lines to log first, maximum: 100000, minimum: 0, type: integer}
-        ms: {description: how many milliseconds to sleep, maximum: 600000, minimum: 0, type: integer}
+        limit: {description: a rate limit of the fleet; the job takes one unit, type: string, x-gaia-visible: true}
+        lines: {description: how many lines to log first, maximum: 100000, minimum: 0, type: integer, x-gaia-visible: true}
+        ms: {description: how many milliseconds to sleep, maximum: 600000, minimum: 0, type: integer, x-gaia-visible: true}
         note: {description: anything; it is ignored, type: string}
-        permit: {description: a concurrency limit of the fleet; the job holds a permit while it sleeps, type: string}
-        steps: {description: how many empty steps to record first, maximum: 10000, minimum: 0, type: integer}
+        permit: {description: a concurrency limit of the fleet; the job holds a permit while it sleeps, type: string, x-gaia-visible: true}
+        steps: {description: how many empty steps to record first, maximum: 10000, minimum: 0, type: integer, x-gaia-visible: true}
       title: gaia.noop.v1
       type: object
     memory.embed.v1:
@@ -1836,7 +1834,6 @@ components:
       title: memory.embed.v1
       type: object
     memory.embed.v1.output:
-      additionalProperties: true
       properties:
         embedded: {type: integer}
         refused: {type: integer}
@@ -1872,11 +1869,9 @@ components:
       title: memory.search.v1
       type: object
     memory.search.v1.output:
-      additionalProperties: true
       properties:
         memories:
           items:
-            additionalProperties: true
             properties:
               access_count: {type: integer}
               accessed_at: {format: date-time, type: string}
@@ -1930,11 +1925,9 @@ components:
       title: memory.store.v1
       type: object
     memory.store.v1.output:
-      additionalProperties: true
       properties:
         created: {type: boolean}
         memory:
-          additionalProperties: true
           properties:
             access_count: {type: integer}
             accessed_at: {format: date-time, type: string}
@@ -1964,11 +1957,11 @@ components:
       additionalProperties: false
       description: downloads a file over HTTP, verifies it, and resumes after interruptions
       properties:
-        bytes_per_second: {description: bandwidth limit of this download, maximum: 10000000000, minimum: 1024, type: integer}
+        bytes_per_second: {description: bandwidth limit of this download, maximum: 10000000000, minimum: 1024, type: integer, x-gaia-visible: true}
         checksum: {description: 'sha256:, sha512: or md5: and the digest in hexadecimal', maxLength: 135, type: string}
         credentials:
           description: names of credentials in the setting worker.credentials
-          items: {format: gaia-credential, maxLength: 200, type: string}
+          items: {format: gaia-credential, maxLength: 200, type: string, x-gaia-visible: true}
           type: array
         headers:
           additionalProperties: {description: 'a string, or a list of strings to repeat the name'}
@@ -1978,32 +1971,33 @@ components:
           description: what to do if the file already exists; replace when absent
           enum: [replace, keep, fail]
           type: string
-        path: {description: 'path of the downloaded file, such as data:images/a.png', format: gaia-write-path, maxLength: 4000, type: string}
+          x-gaia-visible: true
+        path: {description: 'path of the downloaded file, such as data:images/a.png', format: gaia-write-path, maxLength: 4000, type: string,
+          x-gaia-visible: true}
         retry_status:
           description: 'statuses after which the job is retried, besides 408, 425, 429 and 5xx: 202, or 400 to 599'
-          items: {maximum: 599, minimum: 202, type: integer}
+          items: {maximum: 599, minimum: 202, type: integer, x-gaia-visible: true}
           type: array
-        size: {description: expected size in bytes; the job fails if the file has another size, minimum: 0, type: integer}
-        timeout_ms: {description: for one attempt; 3600000 when absent, maximum: 86400000, minimum: 1000, type: integer}
+        size: {description: expected size in bytes; the job fails if the file has another size, minimum: 0, type: integer, x-gaia-visible: true}
+        timeout_ms: {description: for one attempt; 3600000 when absent, maximum: 86400000, minimum: 1000, type: integer, x-gaia-visible: true}
         url: {description: 'http:// or https://', format: uri, maxLength: 16384, type: string}
       required: [path, url]
       title: network.download.v1
       type: object
     network.download.v1.output:
-      additionalProperties: true
       properties:
-        bytes: {type: integer}
-        bytes_per_second: {type: integer}
+        bytes: {type: integer, x-gaia-visible: true}
+        bytes_per_second: {type: integer, x-gaia-visible: true}
         content_encoding: {type: string}
         etag: {type: string}
         final_url: {type: string}
         last_modified: {type: string}
         path: {type: string}
-        requests: {type: integer}
-        resumed_bytes: {type: integer}
+        requests: {type: integer, x-gaia-visible: true}
+        resumed_bytes: {type: integer, x-gaia-visible: true}
         sha256: {type: string}
         status: {type: string}
-        transfer_ms: {type: integer}
+        transfer_ms: {type: integer, x-gaia-visible: true}
         withheld:
           items: {type: string}
           type: array
@@ -2013,19 +2007,18 @@ components:
       additionalProperties: false
       description: asks the system for the addresses of a name; answers are cached
       properties:
-        fresh: {description: ignore the cached answer; false when absent, type: boolean}
+        fresh: {description: ignore the cached answer; false when absent, type: boolean, x-gaia-visible: true}
         name: {description: a host name, maxLength: 254, type: string}
       required: [name]
       title: network.resolve.v1
       type: object
     network.resolve.v1.output:
-      additionalProperties: true
       properties:
         addresses:
           items: {type: string}
           type: array
-        cached: {type: boolean}
-        duration_ms: {type: integer}
+        cached: {type: boolean, x-gaia-visible: true}
+        duration_ms: {type: integer, x-gaia-visible: true}
         name: {type: string}
       required: [addresses, cached, duration_ms, name]
       type: object
@@ -2037,51 +2030,52 @@ components:
           description: only for a command with free_arguments; at most 1000
           items: {type: string}
           type: array
-        command: {description: the name of an entry of process.commands, format: gaia-command, type: string}
+        command: {description: the name of an entry of process.commands, format: gaia-command, type: string, x-gaia-visible: true}
         credentials:
           description: names of credentials in the setting worker.credentials
-          items: {format: gaia-credential, maxLength: 200, type: string}
+          items: {format: gaia-credential, maxLength: 200, type: string, x-gaia-visible: true}
           type: array
         directory: {description: 'working directory, under a root, such as data:work; the program gets a copy, and its changes are saved
-            if it succeeds', format: gaia-write-path, type: string}
+            if it succeeds', format: gaia-write-path, type: string, x-gaia-visible: true}
         environment:
           additionalProperties: {type: string}
           description: variables; only those that the command lists
           type: object
         expected_exit:
           description: exit statuses that mean success; 0 when absent
-          items: {maximum: 255, minimum: 0, type: integer}
+          items: {maximum: 255, minimum: 0, type: integer, x-gaia-visible: true}
           type: array
-        grace_ms: {description: time from SIGTERM to SIGKILL; 5000 when absent, maximum: 86400000, minimum: 0, type: integer}
+        grace_ms: {description: time from SIGTERM to SIGKILL; 5000 when absent, maximum: 86400000, minimum: 0, type: integer, x-gaia-visible: true}
         inputs:
-          additionalProperties: {format: gaia-read-path, type: string}
+          additionalProperties: {format: gaia-read-path, type: string, x-gaia-visible: true}
           description: for each input of the command, a file or directory under a root, such as data:a.csv
           type: object
         limits:
           additionalProperties: false
           description: limits below those of the worker; larger values are reduced
           properties:
-            cpu_seconds: {description: processor time of each process, minimum: 1, type: integer}
-            file_bytes: {description: size of each file that it writes, minimum: 1, type: integer}
-            memory_bytes: {description: resident memory of all processes of the job, minimum: 1, type: integer}
-            open_files: {description: open files of each process, minimum: 1, type: integer}
-            processes: {description: number of processes at the same time, minimum: 1, type: integer}
+            cpu_seconds: {description: processor time of each process, minimum: 1, type: integer, x-gaia-visible: true}
+            file_bytes: {description: size of each file that it writes, minimum: 1, type: integer, x-gaia-visible: true}
+            memory_bytes: {description: resident memory of all processes of the job, minimum: 1, type: integer, x-gaia-visible: true}
+            open_files: {description: open files of each process, minimum: 1, type: integer, x-gaia-visible: true}
+            processes: {description: number of processes at the same time, minimum: 1, type: integer, x-gaia-visible: true}
           type: object
-        output_bytes: {description: 'how many bytes of stdout and of stderr to keep; with 0, the log has none either', minimum: 0, type: integer}
+        output_bytes: {description: 'keep only this many bytes of stdout and of stderr; with 0, the log has none either. When absent
+            or above 64 KiB, a longer stream goes into a file', minimum: 0, type: integer, x-gaia-visible: true}
         outputs:
-          additionalProperties: {format: gaia-write-path, type: string}
+          additionalProperties: {format: gaia-write-path, type: string, x-gaia-visible: true}
           description: for each output of the command, a file or directory under a root; it appears if the program succeeds
           type: object
         retry_exit:
           description: exit statuses after which the job is retried
-          items: {maximum: 255, minimum: 0, type: integer}
+          items: {maximum: 255, minimum: 0, type: integer, x-gaia-visible: true}
           type: array
-        stderr_file: {description: the same for standard error, format: gaia-write-path, type: string}
+        stderr_file: {description: the same for standard error, format: gaia-write-path, type: string, x-gaia-visible: true}
         stdin: {description: 'standard input, as text', type: string}
         stdin_base64: {description: 'standard input, as bytes in Base64', type: string}
         stdout_file: {description: 'a file under a root for the whole standard output, such as data:report.csv', format: gaia-write-path,
-          type: string}
-        timeout_ms: {description: time until SIGTERM; 60000 when absent, maximum: 86400000, minimum: 1, type: integer}
+          type: string, x-gaia-visible: true}
+        timeout_ms: {description: time until SIGTERM; 60000 when absent, maximum: 86400000, minimum: 1, type: integer, x-gaia-visible: true}
         values:
           additionalProperties: {}
           description: a string or a number for each value of the command
@@ -2090,70 +2084,63 @@ components:
       title: process.run-once.v1
       type: object
     process.run-once.v1.output:
-      additionalProperties: true
       properties:
         directory:
-          additionalProperties: true
           properties:
-            bytes: {type: integer}
-            files: {type: integer}
+            bytes: {type: integer, x-gaia-visible: true}
+            files: {type: integer, x-gaia-visible: true}
             path: {type: string}
-            removed: {type: integer}
+            removed: {type: integer, x-gaia-visible: true}
             sha256: {type: string}
           required: [bytes, path]
           type: object
-        duration_ms: {type: integer}
-        exit: {type: integer}
-        max_resident_bytes: {type: integer}
+        duration_ms: {type: integer, x-gaia-visible: true}
+        exit: {type: integer, x-gaia-visible: true}
+        max_resident_bytes: {type: integer, x-gaia-visible: true}
         outputs:
           additionalProperties:
-            additionalProperties: true
             properties:
-              bytes: {type: integer}
-              files: {type: integer}
+              bytes: {type: integer, x-gaia-visible: true}
+              files: {type: integer, x-gaia-visible: true}
               path: {type: string}
-              removed: {type: integer}
+              removed: {type: integer, x-gaia-visible: true}
               sha256: {type: string}
             required: [bytes, path]
             type: object
           type: object
         stderr:
-          additionalProperties: true
           properties:
             base64: {type: string}
-            bytes: {type: integer}
+            bytes: {type: integer, x-gaia-visible: true}
             file:
-              additionalProperties: true
               properties:
-                bytes: {type: integer}
+                bytes: {type: integer, x-gaia-visible: true}
                 path: {type: string}
                 sha256: {type: string}
               required: [bytes, path, sha256]
               type: object
             text: {type: string}
-            truncated: {type: boolean}
+            truncated: {type: boolean, x-gaia-visible: true}
           required: [bytes, truncated]
           type: object
         stdout:
-          additionalProperties: true
           properties:
             base64: {type: string}
-            bytes: {type: integer}
+            bytes: {type: integer, x-gaia-visible: true}
             file:
-              additionalProperties: true
               properties:
-                bytes: {type: integer}
+                bytes: {type: integer, x-gaia-visible: true}
                 path: {type: string}
                 sha256: {type: string}
               required: [bytes, path, sha256]
               type: object
             text: {type: string}
-            truncated: {type: boolean}
+            truncated: {type: boolean, x-gaia-visible: true}
           required: [bytes, truncated]
           type: object
-        strays: {type: integer}
-        system_ms: {type: integer}
-        user_ms: {type: integer}
+        strays: {type: integer, x-gaia-visible: true}
+        system_ms: {type: integer, x-gaia-visible: true}
+        user_ms: {type: integer, x-gaia-visible: true}
         withheld:
           items: {type: string}
           type: array
@@ -2167,51 +2154,52 @@ components:
           description: only for a command with free_arguments; at most 1000
           items: {type: string}
           type: array
-        command: {description: the name of an entry of process.commands, format: gaia-command, type: string}
+        command: {description: the name of an entry of process.commands, format: gaia-command, type: string, x-gaia-visible: true}
         credentials:
           description: names of credentials in the setting worker.credentials
-          items: {format: gaia-credential, maxLength: 200, type: string}
+          items: {format: gaia-credential, maxLength: 200, type: string, x-gaia-visible: true}
           type: array
         directory: {description: 'working directory, under a root, such as data:work; the program gets a copy, and its changes are saved
-            if it succeeds', format: gaia-write-path, type: string}
+            if it succeeds', format: gaia-write-path, type: string, x-gaia-visible: true}
         environment:
           additionalProperties: {type: string}
           description: variables; only those that the command lists
           type: object
         expected_exit:
           description: exit statuses that mean success; 0 when absent
-          items: {maximum: 255, minimum: 0, type: integer}
+          items: {maximum: 255, minimum: 0, type: integer, x-gaia-visible: true}
           type: array
-        grace_ms: {description: time from SIGTERM to SIGKILL; 5000 when absent, maximum: 86400000, minimum: 0, type: integer}
+        grace_ms: {description: time from SIGTERM to SIGKILL; 5000 when absent, maximum: 86400000, minimum: 0, type: integer, x-gaia-visible: true}
         inputs:
-          additionalProperties: {format: gaia-read-path, type: string}
+          additionalProperties: {format: gaia-read-path, type: string, x-gaia-visible: true}
           description: for each input of the command, a file or directory under a root, such as data:a.csv
           type: object
         limits:
           additionalProperties: false
           description: limits below those of the worker; larger values are reduced
           properties:
-            cpu_seconds: {description: processor time of each process, minimum: 1, type: integer}
-            file_bytes: {description: size of each file that it writes, minimum: 1, type: integer}
-            memory_bytes: {description: resident memory of all processes of the job, minimum: 1, type: integer}
-            open_files: {description: open files of each process, minimum: 1, type: integer}
-            processes: {description: number of processes at the same time, minimum: 1, type: integer}
+            cpu_seconds: {description: processor time of each process, minimum: 1, type: integer, x-gaia-visible: true}
+            file_bytes: {description: size of each file that it writes, minimum: 1, type: integer, x-gaia-visible: true}
+            memory_bytes: {description: resident memory of all processes of the job, minimum: 1, type: integer, x-gaia-visible: true}
+            open_files: {description: open files of each process, minimum: 1, type: integer, x-gaia-visible: true}
+            processes: {description: number of processes at the same time, minimum: 1, type: integer, x-gaia-visible: true}
           type: object
-        output_bytes: {description: 'how many bytes of stdout and of stderr to keep; with 0, the log has none either', minimum: 0, type: integer}
+        output_bytes: {description: 'keep only this many bytes of stdout and of stderr; with 0, the log has none either. When absent
+            or above 64 KiB, a longer stream goes into a file', minimum: 0, type: integer, x-gaia-visible: true}
         outputs:
-          additionalProperties: {format: gaia-write-path, type: string}
+          additionalProperties: {format: gaia-write-path, type: string, x-gaia-visible: true}
           description: for each output of the command, a file or directory under a root; it appears if the program succeeds
           type: object
         retry_exit:
           description: exit statuses after which the job is retried
-          items: {maximum: 255, minimum: 0, type: integer}
+          items: {maximum: 255, minimum: 0, type: integer, x-gaia-visible: true}
           type: array
-        stderr_file: {description: the same for standard error, format: gaia-write-path, type: string}
+        stderr_file: {description: the same for standard error, format: gaia-write-path, type: string, x-gaia-visible: true}
         stdin: {description: 'standard input, as text', type: string}
         stdin_base64: {description: 'standard input, as bytes in Base64', type: string}
         stdout_file: {description: 'a file under a root for the whole standard output, such as data:report.csv', format: gaia-write-path,
-          type: string}
-        timeout_ms: {description: time until SIGTERM; 60000 when absent, maximum: 86400000, minimum: 1, type: integer}
+          type: string, x-gaia-visible: true}
+        timeout_ms: {description: time until SIGTERM; 60000 when absent, maximum: 86400000, minimum: 1, type: integer, x-gaia-visible: true}
         values:
           additionalProperties: {}
           description: a string or a number for each value of the command
@@ -2220,70 +2208,63 @@ components:
       title: process.run.v1
       type: object
     process.run.v1.output:
-      additionalProperties: true
       properties:
         directory:
-          additionalProperties: true
           properties:
-            bytes: {type: integer}
-            files: {type: integer}
+            bytes: {type: integer, x-gaia-visible: true}
+            files: {type: integer, x-gaia-visible: true}
             path: {type: string}
-            removed: {type: integer}
+            removed: {type: integer, x-gaia-visible: true}
             sha256: {type: string}
           required: [bytes, path]
           type: object
-        duration_ms: {type: integer}
-        exit: {type: integer}
-        max_resident_bytes: {type: integer}
+        duration_ms: {type: integer, x-gaia-visible: true}
+        exit: {type: integer, x-gaia-visible: true}
+        max_resident_bytes: {type: integer, x-gaia-visible: true}
         outputs:
           additionalProperties:
-            additionalProperties: true
             properties:
-              bytes: {type: integer}
-              files: {type: integer}
+              bytes: {type: integer, x-gaia-visible: true}
+              files: {type: integer, x-gaia-visible: true}
               path: {type: string}
-              removed: {type: integer}
+              removed: {type: integer, x-gaia-visible: true}
               sha256: {type: string}
             required: [bytes, path]
             type: object
           type: object
         stderr:
-          additionalProperties: true
           properties:
             base64: {type: string}
-            bytes: {type: integer}
+            bytes: {type: integer, x-gaia-visible: true}
             file:
-              additionalProperties: true
               properties:
-                bytes: {type: integer}
+                bytes: {type: integer, x-gaia-visible: true}
                 path: {type: string}
                 sha256: {type: string}
               required: [bytes, path, sha256]
               type: object
             text: {type: string}
-            truncated: {type: boolean}
+            truncated: {type: boolean, x-gaia-visible: true}
           required: [bytes, truncated]
           type: object
         stdout:
-          additionalProperties: true
           properties:
             base64: {type: string}
-            bytes: {type: integer}
+            bytes: {type: integer, x-gaia-visible: true}
             file:
-              additionalProperties: true
               properties:
-                bytes: {type: integer}
+                bytes: {type: integer, x-gaia-visible: true}
                 path: {type: string}
                 sha256: {type: string}
               required: [bytes, path, sha256]
               type: object
             text: {type: string}
-            truncated: {type: boolean}
+            truncated: {type: boolean, x-gaia-visible: true}
           required: [bytes, truncated]
           type: object
-        strays: {type: integer}
-        system_ms: {type: integer}
-        user_ms: {type: integer}
+        strays: {type: integer, x-gaia-visible: true}
+        system_ms: {type: integer, x-gaia-visible: true}
+        user_ms: {type: integer, x-gaia-visible: true}
         withheld:
           items: {type: string}
           type: array
@@ -2297,14 +2278,17 @@ components:
           description: what the session must have
           items: {maxLength: 100, type: string}
           type: array
-        estimate_minutes: {description: how long it should take; only shown to the session, maximum: 10080, minimum: 1, type: integer}
+          x-gaia-visible: true
+        estimate_minutes: {description: how long it should take; only shown to the session, maximum: 10080, minimum: 1, type: integer,
+          x-gaia-visible: true}
         instructions: {description: what the session should do, type: string}
-        lesson: {description: the group of tasks that it belongs to, maxLength: 100, type: string}
+        lesson: {description: the group of tasks that it belongs to, maxLength: 100, type: string, x-gaia-visible: true}
         paths:
           description: files and directories that it changes; tasks that overlap do not run at the same time
           items: {maxLength: 300, type: string}
           type: array
-        title: {description: one line that names the task, maxLength: 200, type: string}
+          x-gaia-visible: true
+        title: {description: one line that names the task, maxLength: 200, type: string, x-gaia-visible: true}
       required: [title]
       title: session.task.v1
       type: object
@@ -2322,7 +2306,6 @@ components:
       title: usability.rate.v1
       type: object
     usability.rate.v1.output:
-      additionalProperties: true
       properties:
         stored: {type: boolean}
       required: [stored]
@@ -2361,7 +2344,6 @@ components:
       title: usability.record.v1
       type: object
     usability.record.v1.output:
-      additionalProperties: true
       properties:
         problems:
           items: {type: string}
