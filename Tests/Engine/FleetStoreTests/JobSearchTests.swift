@@ -87,7 +87,7 @@ struct JobSearchTests {
 
     @Test("A filter reads its own fields, and refuses wrong ones")
     func fields() throws {
-        let filter = try JobFilter(fields: ["subject": "acme", "state": "discarded", "from": "2026-01-31 08:00"])
+        let filter = try JobFilter(fields: ["subject": "acme*", "state": "discarded", "from": "2026-01-31 08:00"])
         #expect(
             filter.description == "discarded jobs whose subject starts with 'acme', created from 2026-01-31T08:00:00Z")
         #expect(try JobFilter(fields: filter.fields) == filter)

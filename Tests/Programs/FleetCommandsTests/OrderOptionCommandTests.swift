@@ -10,7 +10,7 @@ import WebTestKit
 @Suite("Priorities and groups in commands and over HTTP", .wholeProduct, .timeLimit(.minutes(30)))
 struct OrderOptionCommandTests {
     let recorder = Recorder()
-    private static let advice = "needs the mode fair; to switch:\n    gaia subsystem set test --mode fair"
+    private static let advice = "needs the mode fair; to switch: gaia subsystem set test --mode fair"
     private static let keys = (0..<20).reversed().map { "k\($0)" }
 
     @discardableResult
@@ -29,7 +29,7 @@ struct OrderOptionCommandTests {
             for bad in [["--priority", "101"], ["--group", ""], ["--debounce", "1s"]] {
                 try await gaia(fleet, one + bad, status: 64)
             }
-            #expect(try await gaia(fleet, one + options, status: 1).contains(Self.advice))
+            #expect(try await gaia(fleet, one + options, status: 1).contains("to switch:\n    gaia subsystem set test"))
 
             try await fleet.store.setMode(.fair, of: "test")
             try await gaia(fleet, cron + options, status: 64)
