@@ -99,7 +99,8 @@ log:
   # 'text' for people, or 'json' for programs, with one object per line.
   format: text
 
-# How long finished jobs are kept. Until then a repeat with the same key runs nothing (docs/scaling.md).
+# How long finished jobs are kept. Until then a repeat with the same key runs nothing. A dispatcher stores these for the whole
+# fleet (docs/scaling.md).
 retention:
   # How long succeeded or cancelled jobs are kept.
   # succeeded_hours: 168
@@ -107,7 +108,7 @@ retention:
   # discarded_hours: 720
   # Payloads, outputs, steps and logs of jobs that cannot run again. At the latest they go with their job.
   # details_hours: 876000
-  # Other times for some types or subsystems.
+  # Other times for some types or subsystems. To remove all that the fleet has, write none.
   # types: [mail.send.v1 details=10m succeeded=1d, api discarded=7d]
 
 # HTTP calls (docs/reference/jobs/api.md).
@@ -406,7 +407,7 @@ memory:
   # A file that contains that key.
   # next_key_file: /run/secrets/gaia-memory-next-key
 
-# Data about learners. Use the same values for all workers and for gaia web.
+# Data about learners. All but pages hold for the whole fleet (docs/scaling.md).
 usability:
   # Whether the events of learners are kept for the view usability.events. Detection also works without them.
   # metrics: true

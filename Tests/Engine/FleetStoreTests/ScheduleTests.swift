@@ -224,7 +224,9 @@ struct SQLEnqueueTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let term = try await ledger.store.beginTerm(name: "d")
             let worker = try await ledger.worker()
-            // Two days exceed the longest pause, which SQL does not check.
+            // Two days exceed the longest pause. Release 0.1.0 has no check for that, and can have stored such a job.
+            try await ledger.pool.script(
+                "create or replace function gaia.check_backoff(backoff text) returns void language sql as ''")
             _ = try await enqueue(ledger, "'test.do.v1', '{}', 'flawed', backoff => 'fixed 2d'")
             _ = try await enqueue(ledger, "'test.do.v1', '{}', 'sound', backoff => 'fixed 5s'")
             let sealed = try await ledger.store.normalise(try await ledger.store.due(atMost: 10), term: term)
