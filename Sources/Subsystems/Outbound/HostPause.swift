@@ -30,8 +30,8 @@ package struct HostPause: Sendable {
 
     private static func sender(of context: JobContext) -> String {
         let sender = context.sender ?? ""
-        // All users of an application have this sender. The subject of their jobs says who they are.
-        if sender == "gaia http user" { return "\(sender) \(context.subject ?? "")" }
+        // This sender has a user's grants, but not their id. The subject of their jobs says who they are.
+        if sender.hasPrefix("gaia http user") { return "user \(context.subject ?? "")" }
         // A child's sender is its parent, as SUBSYSTEM/KEY. All handlers of a subsystem count as one sender.
         let start = sender.utf8.prefix { $0 != UInt8(ascii: "/") }
         return start.contains(UInt8(ascii: " ")) ? sender : String(decoding: start, as: UTF8.self)

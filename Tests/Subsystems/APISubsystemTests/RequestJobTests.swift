@@ -104,13 +104,13 @@ struct RequestParametersTests {
             Set(members.keys) == [
                 "url", "method", "headers", "body", "json", "timeout_ms", "expected_status", "follow_redirects",
                 "response", "file", "credentials", "form", "retry_status", "body_base64", "body_file", "multipart",
-                "encoding",
+                "encoding", "idempotent",
             ])
         #expect(tree["required"] as? [String] == ["url"])
         #expect(tree["title"] as? String == "api.request.v1")
         var whole = try RequestParameters(
             url: "http://h", method: "GET", headers: [:], body: "", json: RawJSON("null"), timeoutMilliseconds: 1,
-            expectedStatus: [200], followRedirects: 1, response: .file, file: "data:a")
+            expectedStatus: [200], followRedirects: 1, response: .file, file: "data:a", idempotent: true)
         (whole.credentials, whole.form, whole.retryStatus) = ([], [:], [409])
         (whole.bodyBase64, whole.bodyFile, whole.multipart, whole.encoding) = ("", "data:a", [], "utf-8")
         let payload = try JSONEncoder().encode(whole)
