@@ -17,7 +17,7 @@ package struct TypeRelease: Sendable {
 }
 
 /// What a worker does with a job whose payload has members that its own schema does not name. This is the rule for Swift workers, for
-/// pull workers and for the entrances.
+/// remote workers and for the entrances.
 ///
 /// | the member is named by | the job |
 /// |---|---|

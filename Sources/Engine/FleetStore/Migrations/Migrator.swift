@@ -38,10 +38,9 @@ extension FleetStore {
                         throw NotReady("the schema '\(name)' is out of date; run: gaia migrate")
                     }
                     if try await prerelease.adopt(history, in: session, progress: progress) {
-                        history = try SchemaHistory(await session.execute(SQL.migrationHistory()))
+                        guard let migrated = try await migrateConverted(wanted, in: session) else { return nil }
+                        history = migrated
                         states = try wanted.map { try history.state(of: $0) }
-                        // Each migration needs a transaction of its own. Without any, the conversion commits with its functions.
-                        for case .migrating in states { return nil }
                     }
                 }
                 let due = zip(wanted, states).filter { $0.1 != .current && ($0.1 != .replaced || revertsFunctions) }
@@ -65,6 +64,25 @@ extension FleetStore {
         if !validations.isEmpty { progress("validating constraints") }
         for validation in validations { try await pool.script(validation) }
         return applied ?? []
+    }
+
+    /// No fleet runs on a database that is being converted. So its migrations share that transaction, and a failure takes it all back.
+    ///
+    /// - Returns: nil if the next migration builds an index concurrently, which needs the commit first.
+    private func migrateConverted(_ schemas: [Schema], in session: PostgresSession) async throws -> SchemaHistory? {
+        var history = try SchemaHistory(await session.execute(SQL.migrationHistory()))
+        for schema in schemas {
+            while case .migrating(let number) = try history.state(of: schema) {
+                let script = schema.migrations[number - 2]
+                let index = try await session.execute(
+                    SQL.migrationIndex(namespace: schema.namespace, migration: script))
+                guard index == nil else { return nil }
+                try await session.script(script)
+                try await session.execute(schema.recording(version: number, hasFunctions: false))
+                history = try SchemaHistory(await session.execute(SQL.migrationHistory()))
+            }
+        }
+        return history
     }
 
     /// Runs `body` in a transaction that has the lock for migrations. It waits without a limit, because an index can take hours.

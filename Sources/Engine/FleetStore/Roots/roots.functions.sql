@@ -23,7 +23,7 @@ language sql immutable as $$
 $$;
 
 -- The same for all live workers.
-create or replace function gaia.live_proofs(root gaia.root) returns table (challenge text, can_keep boolean, is_proved boolean)
+create or replace function gaia.current_proofs(root gaia.root) returns table (challenge text, can_keep boolean, is_proved boolean)
 language sql stable as $$
     select challenge, can_keep, is_proved from gaia.worker, gaia.reported_proof(root, worker.roots)
     where state <> 'gone' and lease_until > now()
@@ -31,7 +31,7 @@ $$;
 
 create or replace function gaia.has_keeper(root gaia.root) returns boolean
 language sql stable as $$
-    select exists (select from gaia.live_proofs(root) where challenge = root.keeper and can_keep)
+    select exists (select from gaia.current_proofs(root) where challenge = root.keeper and can_keep)
 $$;
 
 -- Why a worker with the right identity must not use a root, or null.
@@ -80,7 +80,7 @@ declare
     chosen record;
 begin
     select * into locked from gaia.root where name = the_root for update;
-    select challenge, is_proved into chosen from gaia.live_proofs(locked)
+    select challenge, is_proved into chosen from gaia.current_proofs(locked)
     where can_keep and (is_proved or challenge = the_challenge and can_take_over)
     order by challenge is not distinct from locked.keeper desc, is_proved desc limit 1;
     if not found then

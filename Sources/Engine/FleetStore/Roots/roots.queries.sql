@@ -9,7 +9,7 @@ select gaia.report_roots(@worker, @reports::text::jsonb)::text as nothing;
 -- Only the keeper gets the term and the challenges.
 select name, case doubt when 'unproved' then doubt else compared.state end as state, compared.lacks, root.is_default,
     doubt is not distinct from 'missed' as has_missed, case when is_keeper then root.term end as term,
-    array(select challenge from gaia.live_proofs(root) where is_keeper order by challenge) as challenges,
+    array(select challenge from gaia.current_proofs(root) where is_keeper order by challenge) as challenges,
     case when is_keeper then root.answered else '{}' end as answered
 from gaia.compare_roots(@reports::text::jsonb) compared join gaia.root using (name),
     gaia.root_doubt(root, @reports::text::jsonb) as doubt,
