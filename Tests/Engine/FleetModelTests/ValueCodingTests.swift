@@ -331,7 +331,9 @@ struct SchemaInferenceTests {
         struct Strict: Codable {
             init(from decoder: any Decoder) throws { throw InvalidParameters("no") }
         }
-        #expect(JSONSchema.inferred(from: Pair<Strict>.self) == .object(["first": .any()], required: ["first"]))
+        #expect(
+            JSONSchema.inferred(from: Pair<Strict>.self)
+                == .object(["first": .any(), "last": .any()], required: ["first"]))
     }
 }
 
