@@ -207,3 +207,8 @@ select coalesce(ended.state, seen.state) as state, seen.attempt, coalesce(ended.
 from seen left join ended on true
 -- A job that must first wait for its children or wind down has no result yet. The leader publishes it later.
 where seen.verdict = 'ours' and ended.has_ended is not false;
+
+-- name: jobSentAt :optional
+-- When an open job was stored, in milliseconds since 1970. Zero if it has begun its steps, which it must be able to finish or undo.
+select case when steps > 0 then 0 else (extract(epoch from created_at) * 1000)::int8 end as sent_at
+from gaia.job where subsystem = @subsystem and key = @key and finished_at is null;

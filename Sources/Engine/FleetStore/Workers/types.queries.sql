@@ -87,11 +87,6 @@ from (
 ) releases
 group by schema;
 
--- name: jobSentAt :optional
--- When an open job was stored, in milliseconds since 1970. Zero if it has begun its steps, which it must be able to finish or undo.
-select case when steps > 0 then 0 else (extract(epoch from created_at) * 1000)::int8 end as sent_at
-from gaia.job where subsystem = @subsystem and key = @key and finished_at is null;
-
 -- name: subsystemSetMode :one
 -- Sets a subsystem's mode. If remote workers serve the subsystem, we refuse any mode but 'fair'.
 with changed as (
