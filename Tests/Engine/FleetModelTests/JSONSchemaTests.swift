@@ -12,6 +12,8 @@ private struct Schema: Decodable {
     var additional: Additional?
     var minimum, maximum: Double?
     var maxLength: Int?
+    /// An annotation of our own, which the standard allows.
+    var isVisible: Bool?
     var unknown: [String]
 
     indirect enum Additional {
@@ -43,6 +45,7 @@ private struct Schema: Decodable {
         minimum = try member("minimum")
         maximum = try member("maximum")
         maxLength = try member("maxLength")
+        isVisible = try member("x-gaia-visible")
         let additional = Name(stringValue: "additionalProperties")
         if members.contains(additional) {
             self.additional =
@@ -55,7 +58,7 @@ private struct Schema: Decodable {
         let known: Set = [
             "$schema", "title", "description", "format", "type", "properties", "required", "enum", "items", "minimum",
             "maximum",
-            "maxLength", "additionalProperties",
+            "maxLength", "additionalProperties", "x-gaia-visible",
         ]
         unknown = members.allKeys.map(\.stringValue).filter { !known.contains($0) }
     }

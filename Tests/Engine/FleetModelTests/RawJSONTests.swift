@@ -5,6 +5,7 @@ import Testing
 
 private struct Message: JobParameters {
     static let type: JobType = "post.send.v1"
+    static let schema = JSONSchema.inferred(from: Self.self).allowingOtherMembers()
     struct Part: Codable, Sendable {
         var id: RawJSON
     }
@@ -122,7 +123,7 @@ struct RawJSONTests {
     func setting() throws {
         let value = try RawJSON(#"{"é":1e400,"b":1,"c":"\ud800"}"#)
         #expect(
-            try value.setting(RawJSON(#"{"b":2.0,"d":null}"#)).text == #"{"b":2.0,"c":"\ud800","d":null,"é":1e400}"#)
+            try value.setting(RawJSON(#"{"b":2.0,"d":null}"#)).text == #"{"é":1e400,"c":"\ud800","b":2.0,"d":null}"#)
         #expect(throws: InvalidJSON.self) { try value.setting(RawJSON("[]")) }
     }
 

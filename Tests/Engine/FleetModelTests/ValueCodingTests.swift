@@ -280,7 +280,7 @@ struct SchemaInferenceTests {
             "id": .string(), "size": .any(), "title": .string(), "name": .string(), "radius": .integer(),
             "count": .integer(),
         ]
-        #expect(member(Lenient.self) == .object(members, required: ["id"]))
+        #expect(member(Lenient.self) == .object(members, required: ["id"], additional: true))
         #expect(member(Either.self) == .any())
         #expect(member(Email.self) == .string())
     }
@@ -333,7 +333,7 @@ struct SchemaInferenceTests {
         }
         #expect(
             JSONSchema.inferred(from: Pair<Strict>.self)
-                == .object(["first": .any(), "last": .any()], required: ["first"]))
+                == .object(["first": .any(), "last": .any()], required: ["first"], additional: true))
     }
 }
 

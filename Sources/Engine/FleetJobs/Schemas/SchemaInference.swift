@@ -16,6 +16,7 @@ extension JSONSchema {
     ///
     /// It decodes some values from made-up data, and notes what the type asks for. Where that does not tell what the type accepts, the
     /// schema allows any value: in a type that contains itself, in an enum with associated values, or in a member with several forms.
+    /// If an `init(from:)` may read members that the made-up data has not revealed, its objects take any other member.
     ///
     /// An `init(from:)` may trap on such data, for example with `!`. The process goes on, and that type allows any value.
     /// But nothing that it holds at that moment is released. A lock stays locked, so the next decoding that needs it hangs. A trap
@@ -134,10 +135,13 @@ final class SchemaInference {
             trials.append(trial(type, variant: trials.count, text: text))
         }
         let values: [Any] = cases.isEmpty ? trials.compactMap(\.value) : cases.map { $0 as Any }
+        var detours: [DecodingTrial] = []
         /// Whether the type has a way out if this part is missing or has another form.
         func tolerates(_ part: DecodingTrial.Part) -> Bool {
             let variant = trials.firstIndex { $0.reads.contains { $0.part == part } } ?? 0
-            return trial(type, variant: variant, text: text, wrong: part).hasGoneOn
+            let detour = trial(type, variant: variant, text: text, wrong: part)
+            if detour.hasGoneOn { detours.append(detour) }
+            return detour.hasGoneOn
         }
 
         let forms = trials.flatMap(\.reads).filter { $0.part == .whole }.map(\.schema)
@@ -155,6 +159,8 @@ final class SchemaInference {
             // Not for an enum, because each of its cases has other members.
             schema = object(type, trials, tolerates)
         }
+        // Also the inner objects, because the type may read a member as something else than in the trials.
+        if !TrialCoverage.isComplete(trials, detours: detours) { schema = schema.allowingOtherMembers() }
         return Finding(schema: schema, values: values)
     }
 
@@ -206,12 +212,8 @@ final class SchemaInference {
             if let json = try? JSONValue(Array(value.text.utf8)) { members[name]?.keywords["default"] = json }
         }
         // A key that no trial has read can belong to a constant, or to a member that is only read for some values of another.
-        let keyTypes = trials.flatMap(\.keyTypes)
+        let keyTypes = trials.flatMap(\.keyTypes).filter { !$0.takesAnyName }
         let labels = Mirror(reflecting: complete.first?.value ?? ()).children.compactMap(\.label)
-        // The decoding of a class may have stopped before that of its superclass.
-        if keyTypes.contains(where: { $0.takesAnyName }) || (complete.isEmpty && type is AnyClass) {
-            return .object(members, required: Array(required), additional: true)
-        }
         for name in keyTypes.flatMap({ $0.names(suggested: labels) }) where members[name] == nil {
             members[name] = .any()
         }
@@ -233,10 +235,10 @@ extension Decodable {
 }
 
 extension CodingKey {
-    fileprivate static var takesAnyName: Bool { ["no such member", "7"].contains { Self(stringValue: $0) != nil } }
+    static var takesAnyName: Bool { ["no such member", "7"].contains { Self(stringValue: $0) != nil } }
 
     /// - Parameter suggested: for keys whose cases cannot be listed, such as an enum with a single case.
-    fileprivate static func names(suggested: [String]) -> [String] {
+    static func names(suggested: [String]) -> [String] {
         (PlainEnum.cases(of: Self.self) + suggested.compactMap { Self(stringValue: $0) }).map(\.stringValue)
     }
 }
