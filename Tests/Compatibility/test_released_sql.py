@@ -64,6 +64,7 @@ def rig(servers, tmp_path_factory):
     """Its worker has no subsystem `api`, so the job that a guide sends to example.org never runs."""
     rig = Rig(servers, tmp_path_factory.mktemp("rig"))
     settings = {"GAIA_WORKER_SUBSYSTEMS": "gaia,browser,usability", "GAIA_BROWSER_ALLOW": "127.0.0.1"}
+    settings["GAIA_BROWSER_SIGN_IN_KEY"] = "a key with which sign-ins are encrypted"
     rig.processes.start([servers.program, "worker"], servers.environment | settings)
     yield rig
     rig.processes.kill()
@@ -96,7 +97,8 @@ def test_each_page_with_sql_has_a_test(root):
 def test_a_role_gets_grants_and_loses_them(root, run):
     give, manage = blocks(root / "docs/how-to/database.md", "sql")
     run(give, "administrator")
-    assert run(manage) == ["shop|{enqueue:mail,read-file:data:invoices/*,signal:mail}"]
+    # The guide selects `*`, and a release can add columns.
+    assert [row.split("|")[:2] for row in run(manage)] == [["shop", "{enqueue:mail,read-file:data:invoices/*,signal:mail}"]]
     assert run(manage) == []
 
 

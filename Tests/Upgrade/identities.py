@@ -121,16 +121,6 @@ def sent_keys(scenario: "FullScenario") -> dict[str, Any]:
     }
 
 
-def with_ascii_key(outcome: dict[str, Any]) -> dict[str, Any]:
-    """The outcome to expect, from that of a sample. Release 0.1.0 sent a key outside of ASCII as it is: see the changelog."""
-    if "identities" not in outcome:
-        return outcome
-    key = "é/call".encode()
-    hashed = f"gaia-sha256-{hashlib.sha256(key).hexdigest()}"
-    request = [hashed if value == key.decode("latin-1") else value for value in outcome["identities"]["request"]]
-    return outcome | {"identities": outcome["identities"] | {"request": request}}
-
-
 def features(scenario: "FullScenario") -> dict[str, Any]:
     initialize = {"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": {"name": "test", "version": "1"}}
     task = {"name": "add_task", "arguments": {"title": "Write the manual", "capabilities": ["nobody"]}}

@@ -7,7 +7,7 @@ import psycopg
 import pytest
 from rig import private_database, private_servers
 
-from identities import lock_classes, with_ascii_key
+from identities import lock_classes
 from release import (
     LEDGERS,
     PRERELEASE,
@@ -89,6 +89,6 @@ def test_all_jobs_end_as_they_would_have(dump: Dump, program: str, tmp_path: Pat
     with private_servers(tmp_path, dump.restore) as servers:
         scenario = Scenario(servers, tmp_path / "scenario", dump.facts["token"])
         try:
-            assert scenario.finish() == with_ascii_key(dump.facts["outcome"])
+            assert scenario.finish() == dump.facts["outcome"]
         finally:
             scenario.processes.kill()

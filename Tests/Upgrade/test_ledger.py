@@ -1,7 +1,10 @@
 """Opens the database of each release, which has rows in every table."""
 
+import copy
+import hashlib
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 from rig import private_database
@@ -41,10 +44,23 @@ def test_commands_and_the_api_show_what_the_release_showed(dump: Dump, tmp_path:
     assert {place: found.get(place, "is missing") for place in expected} == expected
 
 
+def expected_outcome(dump: Dump) -> dict[str, Any]:
+    """The outcome with the sample's release, after the changes that the changelog lists. They affect only new jobs."""
+    outcome: dict[str, Any] = copy.deepcopy(dump.facts["outcome"])
+    # Release 0.1.0 sorted the members of a payload, and sent a key outside of ASCII as it is.
+    for job, end in outcome["jobs"].items():
+        if job not in dump.facts["jobs"] and end[2] == '{"number":1.5,"text":"é"}':
+            end[2] = '{"text":"é","number":1.5}'
+    key, headers = "é/call".encode(), outcome["identities"]["request"]
+    if headers[0] == key.decode("latin-1"):
+        headers[0] = f"gaia-sha256-{hashlib.sha256(key).hexdigest()}"
+    return outcome
+
+
 @each_ledger
 def test_all_jobs_end_as_they_would_have_and_repeats_are_recognised(dump: Dump, tmp_path: Path) -> None:
     found = ledger_sample.finish(dump, tmp_path)
-    for part, expected in dump.facts["outcome"].items():
+    for part, expected in expected_outcome(dump).items():
         assert found[part] == expected, part
 
 

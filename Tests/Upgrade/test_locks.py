@@ -159,7 +159,8 @@ def test_a_migration_needs_no_right_to_create_what_an_administrator_has_created(
 
 def test_a_migration_waits_for_the_index_of_a_killed_one(url: str) -> None:
     migrate(TRIAL, url)
-    psql(url, "drop index gaia.job_trial; delete from gaia.migration where name = 'engine' and version > 2")
+    last = "(select max(version) from gaia.migration where name = 'engine')"
+    psql(url, f"drop index gaia.job_trial; delete from gaia.migration where name = 'engine' and version = {last}")
     with psycopg.connect(url) as holder:
         # The server keeps the statement of the killed program, although that has not begun to build the index.
         holder.execute("lock table gaia.job in share update exclusive mode")
