@@ -154,7 +154,7 @@ def add_session(client: Client) -> None:
 
 
 def prepare(rig: Rig) -> dict[str, str]:
-    """Returns the values for the words in capitals in SCRIPT."""
+    """Returns the values that replace words of SCRIPT."""
     servers, admin = rig.servers, free_port()
     settings = {"GAIA_ADMIN_LISTEN": str(admin), "GAIA_WORKER_SUBSYSTEMS": "gaia,file,memory"}
     rig.processes.start([servers.program, "worker"], servers.environment | settings)
@@ -169,7 +169,8 @@ def prepare(rig: Rig) -> dict[str, str]:
     until(lambda: is_listening(admin))
     sessions = client.ok("GET", "/v1/sessions")["sessions"]
     name = next(session["name"] for session in sessions if "session" in session["subsystems"])
-    return {"OLD_TYPES": str(types), "ADMIN": f"127.0.0.1:{admin}", "SESSION": name}
+    # The line with `missing` means a prefix, which needed no star in release 0.1.0.
+    return {"OLD_TYPES": str(types), "ADMIN": f"127.0.0.1:{admin}", "SESSION": name, "missing": "missing*"}
 
 
 def printed(rig: Rig, arguments: list[str], awaited: str) -> Any:

@@ -144,7 +144,8 @@ class Scenario:
             send("complete", jobs=[{"id": job["id"], "token": job["token"], "output": {"summary": f"answers: {answers}"}}])
 
     def use_features(self) -> None:
-        worker = self.swift_worker()
+        # The setting holds for the whole fleet, and full_scenario.py has turned it off.
+        worker = self.swift_worker(GAIA_USABILITY_METRICS="true")
         self.http("POST", "/memories", {"user": "mina", "content": "Likes examples about football"})
         self.gaia("usability", "class", "set", "7b", "--teacher", "old")
         event = {
