@@ -122,13 +122,17 @@ struct ServingTests {
                 #expect(counts == "1,3")
                 #expect(try await visitor.value("document.documentElement.scrollWidth > innerWidth") == "false")
             }
-            for (grants, links) in [(["view"], 0), (["view", "read-file:data:page.png"], 1)] {
+            for (grants, links) in [(["view", "read:*"], 0), (["view", "read:*", "read-file:data:page.png"], 1)] {
                 let token = try await web.addToken("viewer\(links)", grants)
                 let page = try await FormClient(http: web.http, site: web.url).signedIn(token).get("/job?id=shop/k")
                     .text
                 #expect(page.ranges(of: "/v1/files/").count == links && page.contains("To get \(6 - links) files"))
                 #expect(!page.contains("cannot open") && !page.contains("no such file"))
             }
+            // The job's type shows no values to viewers.
+            let viewer = try await web.addToken("viewer", ["view", "read-file:data:page.png"])
+            let masked = try await FormClient(http: web.http, site: web.url).signedIn(viewer).get("/job?id=shop/k")
+            #expect(masked.status == 200 && !masked.text.contains("page.png"))
             try await web.fleet.store.pool.script(
                 """
                 select fixture.set_payload('{}'),

@@ -93,7 +93,8 @@ struct RegistryTests {
             ] {
                 #expect(try await web.register("chat/a", address: address).isProblem(403), "\(address)")
             }
-            #expect(try await web.register("chat/a", port: 5_432).isProblem(403, "registry.ports"))
+            #expect(try await web.register("chat/a", port: 9_000).isProblem(403, "registry.ports"))
+            #expect(try await web.register("chat/a", port: 5_432).isProblem(403, "the database or the broker"))
             #expect(try await web.register("chat/a", address: "db.internal").isProblem(422))
             #expect(try await web.register("chat/a%0Ab").isProblem(400))
             #expect(try await web.register("gaia-web/a").isProblem(403))
