@@ -9,7 +9,8 @@ import pytest
 import test_docs
 from rig import PATIENCE, ROOT, private_servers
 from test_docs import site  # noqa: F401
-from test_tutorials import Reader
+
+from released_reader import ReleasedReader
 
 OWN, TODAY = "its own package", "today's package"
 
@@ -53,7 +54,7 @@ def test_a_sender_and_a_worker_use_steps_signals_failures_and_results(package, r
 @long_with(OWN)
 def test_the_tutorial_works_as_shown(release, rig):
     worker = [sys.executable, "-m", "gaia_fleet", "worker", "app:fleet"]
-    Reader(rig, "gaia-fleet worker app:fleet", worker).follow("python.md", release)
+    ReleasedReader(rig, "gaia-fleet worker app:fleet", worker).follow("python.md", release)
 
 
 @long_with(OWN, TODAY)

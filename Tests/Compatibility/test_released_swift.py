@@ -17,8 +17,8 @@ import urllib3
 from psycopg.rows import namedtuple_row
 from rig import PATIENCE, Rig, free_port, is_listening, private_servers, private_urls, until
 from swift_build import Build
-from test_tutorials import Reader
 
+from released_reader import ReleasedReader
 from swift_programs import PROGRAMS, Package
 
 
@@ -33,7 +33,7 @@ def rig(tmp_path_factory):
             print(f"--- {log.name}\n{log.read_text()[-2000:]}")
 
 
-class SwiftReader(Reader):
+class SwiftReader(ReleasedReader):
     """Builds the files that the page has saved so far, where the page calls SwiftPM."""
 
     def enter(self, command, shown):
