@@ -38,7 +38,8 @@ struct PrometheusTests {
         let counters = try Self.asked().counters.filter { !$0.hasPrefix("haproxy_") }.sorted()
         let expected = [
             "gaia_broker_blocked_seconds_total", "gaia_database_failures_total",
-            #"gaia_jobs_total{outcome="succeeded"}"#, "gaia_web_errors_total",
+            #"gaia_jobs_total{outcome="succeeded"}"#, #"gaia_usability_events_total{outcome="rejected"}"#,
+            "gaia_web_errors_total",
         ]
         #expect(counters == expected)
         for rule in rules {
