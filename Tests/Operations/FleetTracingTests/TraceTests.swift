@@ -65,12 +65,13 @@ struct TraceTests {
                         "POST /v1/jobs",
                         "POST /v1/jobs > send gaia.jobs",
                     ]
-                    let attempt = "POST /v1/jobs > send gaia.jobs > process gaia.jobs.api"
-                    let each = [
-                        attempt, "\(attempt) > claim", "\(attempt) > complete", "\(attempt) > run",
-                        "\(attempt) > run > GET", "\(attempt) > send gaia.results",
-                    ]
-                    let paths = (expected + each + each).sorted()
+                    // The leader publishes the retry, with the context that the request has stored.
+                    let spans = expected.map { "\($0) > process gaia.jobs.api" }.flatMap { attempt in
+                        ["", " > claim", " > complete", " > run", " > run > GET", " > send gaia.results"].map {
+                            attempt + $0
+                        }
+                    }
+                    let paths = (expected + spans).sorted()
                     // Both processes shut down, so that they send all their spans.
                     #expect(try await worker.stop(grace: testTimeout) == .exited(0))
                     #expect(try await fleet.servers[0].process.stop(grace: testTimeout) == .exited(0))
