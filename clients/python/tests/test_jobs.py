@@ -108,7 +108,7 @@ def test_errors_end_a_job_as_in_a_swift_worker(rig: Rig) -> None:
         ("twice", ""): ("discarded", 1, ["step.repeated"]),
     }
     rig.worker()
-    jobs = {(name, how): rig.send(name, {"how": how}, key=f"{name}-{how}") for name, how in expected}
+    jobs = {(name, how): rig.send(name, {"how": how} if how else {}, key=f"{name}-{how}") for name, how in expected}
     assert {case: ended(job) for case, job in jobs.items()} == expected
     with pytest.raises(JobError, match="is discarded: no"):
         jobs["fail", "permanent"].result()
