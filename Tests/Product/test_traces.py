@@ -25,7 +25,8 @@ class SceneWithCredentials(Scene):
 
     def __init__(self, rig: Rig) -> None:
         super().__init__(rig)
-        self.admin = Client.of_new_web(rig)
+        self.admin = Client.of_new_web(rig, GAIA_PAGES_HIDDEN_TYPES="none")
+        self.caller, self.worker = (Worker(self.admin, f"{name}.a.v1") for name in (self.visible, self.hidden))
 
     def secret(self, key: str) -> dict[str, object]:
         mark = f"{MARK}-payload"
