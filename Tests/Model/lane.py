@@ -154,7 +154,7 @@ class Lane:
         found: list[Document] = []
         position: dict[str, str] = {}
         while True:
-            page = self.request("GET /v1/jobs", type=self.name, key=prefix, limit=100, **position)[1]
+            page = self.request("GET /v1/jobs", type=self.name, key=f"{prefix}*", limit=100, **position)[1]
             found += page["jobs"]
             if not page.get("next"):
                 return found

@@ -475,7 +475,8 @@ class Trial(Handlers):
             return  # The leader may or may not have queued a job that is due.
         jobs = model.reached_by_cancel(jobs, filter.get("run")) if verb == "cancel" else jobs
         self.note(f"{verb} all jobs with {filter}" + ", also clean-up jobs" * includes_cleanup)
-        body = {"verb": verb, "filter": filter | {"type": self.subsystem}} | ({"all": True} if includes_cleanup else {})
+        given = {name: f"{value}*" if name == "key" else value for name, value in filter.items()}
+        body = {"verb": verb, "filter": given | {"type": self.subsystem}} | ({"all": True} if includes_cleanup else {})
         # Rule 7: it reaches every job that was sent before it.
         id = self.add_bulk_action(body, len(jobs) + len(letters))
         if verb == "retry" and jobs:
