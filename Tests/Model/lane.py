@@ -196,7 +196,7 @@ class Lane:
                 )
         try:
             self.database.execute(sql.SQL("select gaia.enqueue_after({})").format(sql.SQL(", ").join(arguments)))
-        except psycopg.errors.InvalidParameterValue:
+        except (psycopg.errors.InvalidParameterValue, psycopg.errors.UniqueViolation):
             return False
         return True
 
