@@ -104,7 +104,8 @@ def can_replace(new: Declaration, old: Declaration) -> bool:
         return now.parameters == was.parameters
     left = list(was.parameters)
     for parameter, has_default in now.parameters:
-        if left and left[0][0] == parameter and has_default >= left[0][1]:
+        # A parameter that has become optional takes the same arguments.
+        if left and parameter in (left[0][0], f"{left[0][0]}?") and has_default >= left[0][1]:
             left.pop(0)
         elif not has_default:
             return False

@@ -103,20 +103,20 @@ def start_program(mark: socket.socket) -> None:
     leaked.append(subprocess.Popen(["sleep", "3600"], pass_fds=[mark.fileno()], start_new_session=True))
 
 
-def hang(job: PlainJob, nonce: str) -> None:
+def hang(job: PlainJob, nonce: str, ms: int, failures: int) -> None:
     start_program(begin_unruly(nonce, job, "attempt"))
     with suppress(Stopped):
         threading.Event().wait()
     threading.Event().wait()
 
 
-def leak(job: PlainJob, nonce: str) -> None:
+def leak(job: PlainJob, nonce: str, ms: int, failures: int) -> None:
     begin_unruly(nonce, job, "effect")
     while private_bytes(os.getpid()) < LEAK_BYTES:
         leaked.append(b"x" * (1 << 20))
 
 
-def crash(job: PlainJob, nonce: str) -> None:
+def crash(job: PlainJob, nonce: str, ms: int, failures: int) -> None:
     start_program(begin_unruly(nonce, job, "attempt"))
     ctypes.string_at(0)
 
