@@ -3,7 +3,7 @@ import FleetModel
 import FoundationEssentials
 import StoredFormats
 
-/// The setting `browser.sign_in_key`, and the formats in which the database has a sign-in.
+/// The setting `browser.sign_in_key`, and the formats of stored sign-ins.
 ///
 /// | format | content |
 /// |---|---|

@@ -19,7 +19,7 @@ struct LoginSigns: Decodable, Sendable {
 
 /// Where a script has signed in.
 struct LoginPages: Codable, Sendable {
-    /// The pages in which it has typed. See ``place(_:)``.
+    /// The pages that it has typed into. See ``place(_:)``.
     var places: Set<String> = []
     var forms: Set<LoginSigns.Form> = []
 

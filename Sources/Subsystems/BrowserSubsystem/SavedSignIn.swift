@@ -159,7 +159,7 @@ extension BrowserAccess {
     ///
     /// - Parameters:
     ///   - url: that of the current page.
-    ///   - typedIn: the pages in which the script has typed.
+    ///   - typedIn: the pages that the script has typed into.
     func saveSignIn(
         _ options: SignInOptions, of tabs: JobTabs, at url: String, typedIn: LoginPages?, _ context: JobContext
     ) async throws -> SignInReceipt {

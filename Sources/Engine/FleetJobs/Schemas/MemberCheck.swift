@@ -122,7 +122,7 @@ extension JSONSchema {
     /// An object that was declared with `additional: false` stays as it is.
     public func allowingOtherMembers() -> JSONSchema { declaring(additional: true) }
 
-    /// A copy in which this holds for each object that has not declared whether it takes other members.
+    /// Applies this choice to each object that has not declared whether it takes other members.
     func declaring(additional: Bool) -> JSONSchema {
         var schema = self
         if let properties {

@@ -21,7 +21,7 @@ package struct RequestDependencies {
     package init(_ documents: [JobDocument?]) {
         jobs = documents.map { $0?.cron == nil ? $0?.job.identity : nil }
         var stored = Set(zip(documents, jobs).compactMap { $0?.isDirect == false ? $1 : nil })
-        // Only the ledger knows in which headers the jobs of a type are free to differ.
+        // Only the ledger knows which headers can differ between repeats of a type.
         if documents.contains(where: { $0?.job.headers.isEmpty == false }) {
             var headers: [JobIdentity: [String: String]] = [:]
             for case (let document?, let job?) in zip(documents, jobs) {

@@ -85,7 +85,7 @@ package struct RetentionRange: Sendable {
 package struct QueueLags: Sendable {
     /// By subsystem: the ledger has seen all messages that were sent before this time.
     package var readUntil: [String: ContinuousClock.Instant] = [:]
-    /// The subsystems of which we know no such time. A subsystem that is in neither has no queue.
+    /// The subsystems for which that time is unknown. A subsystem in neither list has no queue.
     package var unread: Set<String> = []
 
     /// As if all queues were empty.
