@@ -10,11 +10,14 @@ import psycopg
 
 from statements import Mistake, has_statements, read_statements
 
+# The parts of the schema "engine", which AllCapabilities puts together. Plugins/EmbedText has the same list.
+ENGINE_FOLDERS = ("Engine/FleetStore", "Capabilities", "Operations/FleetOperator")
+
 
 def create_schemas(connection: psycopg.Connection, sources: Path) -> None:
     migration = read_statements(next(sources.rglob("migration.queries.sql")))
     connection.execute(next(statement.text for statement in migration if statement.name == "migrationBegin").encode())
-    scripts = [script for target in sources.glob("*/*") for script in schema_scripts(target)]
+    scripts = [script for target in sources.glob("*/*") for script in schema_scripts(target, sources)]
     # A feature can build on another one. So we repeat a script that has failed, as long as others succeed.
     while scripts:
         failures = [(script, error) for script in scripts if (error := apply(connection, script))]
@@ -24,9 +27,11 @@ def create_schemas(connection: psycopg.Connection, sources: Path) -> None:
     connection.execute((Path(__file__).parent / "stand-ins.sql").read_bytes())
 
 
-def schema_scripts(target: Path) -> list[list[tuple[Path, str]]]:
+def schema_scripts(target: Path, sources: Path) -> list[list[tuple[Path, str]]]:
     """For each `Schema` of a target, its SQL files in the order in which its Swift file names them."""
-    files = {re.sub(r"[.-]", "_", path.name): path for path in target.rglob("*.sql") if not has_statements(path)}
+    folders = [sources / name for name in ENGINE_FOLDERS] if target.name == "AllCapabilities" else [target]
+    paths = [path for folder in folders for path in folder.rglob("*.sql") if not has_statements(path)]
+    files = {re.sub(r"[.-]", "_", path.name): path for path in paths}
     scripts = []
     for path in target.rglob("*.swift") if files else []:
         swift = path.read_text()

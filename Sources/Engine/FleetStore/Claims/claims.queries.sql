@@ -216,3 +216,17 @@ where seen.verdict = 'ours' and ended.has_ended is not false;
 -- When an open job was stored, in milliseconds since 1970. Zero if it has begun its steps, which it must be able to finish or undo.
 select case when steps > 0 then 0 else (extract(epoch from created_at) * 1000)::int8 end as sent_at
 from gaia.job where subsystem = @subsystem and key = @key and finished_at is null;
+
+-- name: awaitLimits :count
+-- Puts jobs into the backlog to wait for their limits. It only affects jobs that this transaction has just set back to 'queued', so a
+-- fenced or repeated completion changes nothing.
+select gaia.await_limits(subsystem, keys, names, units, pauses)
+from (
+    select subsystem, array_agg(key) as keys, array_agg(name) as names, array_agg(units::float8) as units,
+        array_agg(gaia.from_ms(pause_ms)) as pauses
+    from unnest(@subsystems::text[], @keys::text[], @limits::text[], @units::bigint[], @pauses_ms::bigint[])
+        as given (subsystem, key, name, units, pause_ms)
+    where (select state = 'queued' and xmin = pg_current_xact_id()::xid from gaia.job where subsystem = given.subsystem and key = given.key)
+    group by subsystem
+    order by subsystem
+) batch;

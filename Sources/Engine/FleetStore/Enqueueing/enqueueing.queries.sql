@@ -112,3 +112,40 @@ select given.position, job.state,
 from unnest(@subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @subjects::text[], @headers::text[], @senders::text[])
     with ordinality as given (subsystem, key, type, payload, subject, headers, sender, position),
     gaia.job_by_key(given.subsystem, given.key) job;
+
+-- name: hasDependencies :many
+-- Whether each of these jobs waits, or waited, for all of its upstream jobs.
+-- Each element of @afters is a JSON list of upstream jobs.
+select gaia.has_dependencies(subsystem, key, after::jsonb)
+from unnest(@subsystems::text[], @keys::text[], @afters::text[]) with ordinality as given (subsystem, key, after, position)
+order by position;
+
+-- name: makeWait :many
+-- returns: JobIdentity
+-- Makes the jobs that `SQL.schedule` has just added in this transaction wait for their upstream jobs. If a job would create a cycle,
+-- we delete it again and return it.
+-- Each element of @afters is a JSON list of upstream jobs.
+with added as materialized (
+    select * from unnest(@subsystems::text[], @keys::text[], @afters::text[]) as given (subsystem, key, after)
+    where (select xmin = pg_current_xact_id()::xid from gaia.job where job.subsystem = given.subsystem and job.key = given.key)
+)
+select subsystem, key from added where not gaia.make_wait(subsystem, key, after::jsonb);
+
+-- name: withdrawDependents :many
+-- returns: JobIdentity
+-- Runs after `SQL.makeWait`, in the same transaction. It gets the jobs of this batch that others in the batch wait for. If we did
+-- not add one of them, its key may belong to an unrelated job, which our new jobs must not wait for. So we delete and return the new jobs
+-- that wait for that key, directly or through others.
+with recursive doubtful (subsystem, key, is_added) as (
+    select subsystem, key, false from unnest(@subsystems::text[], @keys::text[]) as given (subsystem, key)
+    where (select xmin = pg_current_xact_id()::xid from gaia.job where job.subsystem = given.subsystem and job.key = given.key) is not true
+    union
+    select dependency.subsystem, dependency.key, true
+    from doubtful, gaia.dependencies_on(doubtful.subsystem || '/' || doubtful.key) dependency
+    where (select xmin = pg_current_xact_id()::xid from gaia.job where job.subsystem = dependency.subsystem and job.key = dependency.key)
+), dependencies as (
+    delete from gaia.dependency using doubtful
+    where is_added and dependency.subsystem = doubtful.subsystem and dependency.key = doubtful.key
+)
+delete from gaia.job using doubtful where is_added and job.subsystem = doubtful.subsystem and job.key = doubtful.key
+returning job.subsystem, job.key;

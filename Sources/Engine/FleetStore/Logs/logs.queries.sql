@@ -57,15 +57,3 @@ select subsystem, key, earlier + shift + line.n, token, shift + line.n,
 from claims, json_to_recordset(lines::json) as line (n int8, ms int8, level text, text text)
 where shift + line.n > stored and (shift + line.n <= @first_lines or shift + line.n > highest - @last_lines)
 on conflict do nothing;
-
--- name: logRead :many
--- Returns the first and the last lines of a job's log, after a given line number.
-select distinct on (number) number, token, attempt, at, level, text
-from (
-    (select * from gaia.job_log where key = @key and subsystem = @subsystem and number > @after::int8
-        order by number limit @first_lines::int4)
-    union all
-    (select * from gaia.job_log where key = @key and subsystem = @subsystem and number > @after
-        order by number desc limit @last_lines::int4)
-) lines
-order by number;

@@ -154,3 +154,12 @@ where ctid = any (array(
         select ctid from gaia.scheduled_job where worker = owner.worker and epoch = owner.epoch and due_at > now() and reason = 'recheck'
         order by due_at for update skip locked) recheck
     where not gaia.epoch_lives(owner.worker, owner.epoch) and exists (select from gaia.leader where term = @term)));
+
+-- name: stageInBacklog :optional
+-- Moves due jobs into the backlog. Returns no row if the leader's term has ended.
+-- @recheck_ms: when to look again at a job that is still running.
+select gaia.stage_in_backlog(@subsystem, @keys, @due_ats, gaia.from_ms(@recheck_ms::int8)) from gaia.leader where term = @term;
+
+-- name: settleEnded :count
+-- Removes jobs from the backlog that have ended while no worker had them. A failed job that must block its group keeps its row.
+select gaia.settle(@subsystem, @keys, null, true)::text from gaia.leader where term = @term;

@@ -256,10 +256,6 @@ insert into gaia.vanished (kind, name, at)
 select distinct kind, name, now() from unnest(@kinds::text[], @names::text[]) as given (kind, name) order by kind, name
 on conflict (kind, name) do update set at = excluded.at;
 
--- name: vanished :many
--- returns: BrokerPart
-select kind, name from gaia.vanished where at > now() - interval '1 hour' order by kind, name limit 100;
-
 -- name: beginTimeline :count
 select case when not exists (select from gaia.timeline) then (select count(*) from gaia.check_timeline()) end;
 
@@ -271,3 +267,7 @@ select created_at as since, null::timestamptz as until from gaia.job_by_key(@sub
 union all
 select lost_since, noticed_at from gaia.job_by_key(@subsystem, @key) as job
 join gaia.timeline on lost_since < noticed_at and noticed_at > job.created_at - interval '7 days' and not is_orderly;
+
+-- name: jobPages :one
+-- The number of pages in the job table.
+select pg_relation_size('gaia.job') / current_setting('block_size')::int8;
