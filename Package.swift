@@ -40,9 +40,11 @@ struct Group {
             plugins: hasTexts ? ["EmbedText"] : [])
     }
 
-    /// The target `MemoryFeature` is in `Features/Memory`.
+    /// The target `MemoryFeature` is in `Features/Memory`, and `StepsCapability` is in `Capabilities/Steps`.
     private func folder(of target: String) -> Substring {
-        name == "Features" && target.hasSuffix("Feature") ? target.dropLast("Feature".count) : target[...]
+        guard let suffix = ["Features": "Feature", "Capabilities": "Capability"][name], target.hasSuffix(suffix)
+        else { return target[...] }
+        return target.dropLast(suffix.count)
     }
 
     /// C code of ours.
@@ -105,6 +107,7 @@ let api = Group(name: "API")
 let text = Group(name: "Text")
 let drivers = Group(name: "Drivers")
 let engine = Group(name: "Engine")
+let capabilities = Group(name: "Capabilities")
 let web = Group(name: "Web")
 let host = Group(name: "Host")
 let features = Group(name: "Features")
@@ -147,11 +150,14 @@ let process: [Target.Dependency] = [
     "FleetModel", "FleetBroker", "FleetStore", "AMQPClient", "PostgresClient", log, lifecycle,
 ]
 
+/// What capabilities are made of.
+let capability: [Target.Dependency] = process + ["FleetDuties", "FleetWorker", coreMetrics]
+
 /// What features are made of.
 let feature: [Target.Dependency] =
     process + hummingbird + [
         "FleetHost", "FleetConfiguration", "FleetDispatcher", "FleetObservability", "FleetWeb", "FleetPages",
-        "FleetMCP", "FleetOperations", "FleetStatus", arguments,
+        "FleetMCP", "FleetOperations", "FleetOperator", "FleetStatus", arguments,
     ]
 
 /// The features and their tests. Each feature is also in `Sources/Features/AllFeatures`.
@@ -326,15 +332,10 @@ let package = Package(
             process + [
                 "FleetCoordination", "FleetBrokerHealth", "FleetObservability", "SystemThreads", coreMetrics, tracing,
             ]),
+        engine.library("FleetDuties", process + ["FleetObservability", coreMetrics]),
         engine.library(
             "FleetDispatcher",
-            process + ["FleetBrokerHealth", "FleetObservability", "FleetWorker", coreMetrics, tracing]),
-        engine.library(
-            "FleetConfiguration",
-            process + [
-                "AddressPolicy", "FleetObservability", "FleetWorker", "PortableC", coreMetrics,
-                .product(name: "Yams", package: "Yams"),
-            ]),
+            process + ["FleetBrokerHealth", "FleetDuties", "FleetObservability", coreMetrics, tracing]),
 
         engine.tests("FleetModelTests", ["FleetModel", "SystemThreads", "TestSupport", log]),
         engine.tests(
@@ -356,7 +357,6 @@ let package = Package(
                 "PostgresClient", "TestSupport", coreMetrics,
             ]),
         engine.tests("FleetDispatcherTests", ["FleetTestKit"]),
-        engine.tests("FleetConfigurationTests", ["FleetConfiguration"]),
         // Runs the worker's and the dispatcher's decisions in a modelled world.
         engine.tests(
             "FleetSimulationTests",
@@ -364,6 +364,20 @@ let package = Package(
                 "FleetWorker", "FleetCoordination", "FleetDispatcher", "FleetStore", "FleetBroker", "FleetModel",
                 "FleetTestKit", "AMQPClient", "PostgresClient", coreMetrics, heap, log,
             ]),
+
+        // MARK: Capabilities: what a plain job does not need. One can import only those before it.
+
+        capabilities.library("BacklogCapability", capability, hasTexts: true),
+        capabilities.library("WorkflowsCapability", capability, hasTexts: true),
+        capabilities.library("StepsCapability", capability, hasTexts: true),
+        capabilities.library("SchedulesCapability", capability, hasTexts: true),
+        capabilities.library("RetentionCapability", capability, hasTexts: true),
+        capabilities.library(
+            "AllCapabilities",
+            capability + [
+                "BacklogCapability", "WorkflowsCapability", "StepsCapability", "SchedulesCapability",
+                "RetentionCapability",
+            ], hasTexts: true),
 
         // MARK: Subsystems: job types and their handlers. None knows a queue.
 
@@ -456,8 +470,17 @@ let package = Package(
                 "FleetStack", "Outbound", "RootedFiles", "TestSupport", metrics, metricsTestKit,
             ], exclude: ["Resources"]),
 
-        // MARK: Operations: what the people who run a fleet look at it with.
+        // MARK: Operations: what the people who run a fleet configure it, look at it and repair it with.
 
+        operations.library(
+            "FleetConfiguration",
+            process + [
+                "AddressPolicy", "AllCapabilities", "FleetObservability", "FleetWorker", "PortableC", coreMetrics,
+                .product(name: "Yams", package: "Yams"),
+            ]),
+        // The modules that users import must not depend on this.
+        operations.library(
+            "FleetOperator", capability + ["AllCapabilities", "FleetObservability", "JSONText"], hasTexts: true),
         // tcmalloc replaces malloc in each program that links it, so the modules that users import must not depend on this.
         operations.c("CProfiler", links: ["tcmalloc_and_profiler", "dw", "stdc++"]),
         operations.library("FleetProfiler", ["CProfiler", "SystemThreads"], isTestable: true),
@@ -468,8 +491,9 @@ let package = Package(
             "FleetDoctor",
             ["FleetModel", "FleetBroker", "FleetStore", "FleetStatus", "AMQPClient", "PostgresClient", log],
             hasTexts: true, isTestable: true),
-        operations.library("FleetStatus", process + ["CurlClient"], isTestable: true),
+        operations.library("FleetStatus", process + ["CurlClient", "FleetOperator"], isTestable: true),
 
+        operations.tests("FleetConfigurationTests", ["FleetConfiguration"]),
         operations.tests("FleetProfilerTests", ["FleetProfiler"]),
         operations.tests(
             "FleetTracingTests",
@@ -494,7 +518,7 @@ let package = Package(
         web.library(
             "FleetWeb",
             process + hummingbird + [
-                "FleetHTTP", "FleetConfiguration", "FleetDispatcher", "FleetBrokerHealth", "FleetObservability",
+                "FleetHTTP", "FleetConfiguration", "FleetDispatcher", "FleetOperator", "FleetBrokerHealth", "FleetObservability",
                 "CurlClient", "Digests", "RootedFiles", "SystemThreads", coreMetrics, tracing,
             ], hasTexts: true),
         web.library(
@@ -630,7 +654,7 @@ let package = Package(
         support.support("RawAMQP", ["AMQPClient", "TestSupport"]),
         support.support(
             "FleetTestKit",
-            process + ["FleetWorker", "FleetDispatcher", "FleetStack", "LabTestKit", "SystemThreads", "TestSupport"]),
+            process + ["AllCapabilities", "FleetOperator", "FleetWorker", "FleetDispatcher", "FleetStack", "LabTestKit", "SystemThreads", "TestSupport"]),
         // For tests that need more than the engine.
         support.support("FeatureTestKit", ["AllFeatures", "FleetHost", "FleetTestKit"]),
         // Clients of `gaia web`: programs, pull workers and people with a browser.

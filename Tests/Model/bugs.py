@@ -9,8 +9,12 @@ from pathlib import Path
 
 import psycopg
 
-STORE = Path(__file__).parents[2] / "Sources/Engine/FleetStore"
-FILES = ["Steps/*", "Calls/*", "Retry/retry", "Waking/*", "Workflows/*", "Jobs/cancelling", "Jobs/States/*", "Control/decisions"]
+SOURCES = Path(__file__).parents[2] / "Sources"
+FILES = [
+    *(f"Engine/FleetStore/{name}" for name in ("Waking/*", "Jobs/cancelling", "Jobs/States/*")),
+    *(f"Capabilities/{name}/*" for name in ("Steps", "Workflows")),
+    *(f"Operations/FleetOperator/{name}" for name in ("Retry/retry", "Control/decisions")),
+]
 """The functions that hold the rules of a job's life."""
 
 TOKEN = re.compile(r"--[^\n]*|'(?:[^']|'')*'|[\w.]+|:=|=>|\S")
@@ -80,7 +84,7 @@ def conditions(body: str) -> Iterator[tuple[int, int, str | None]]:
 
 def all_bugs(functions: list[Function]) -> list[Bug]:
     """In an order that looks random, and is the same each time. Some are no valid SQL, which the database finds out."""
-    source = "".join(path.read_text() for pattern in FILES for path in STORE.glob(f"{pattern}.functions.sql"))
+    source = "".join(path.read_text() for pattern in FILES for path in SOURCES.glob(f"{pattern}.functions.sql"))
     bugs, seen = [], Counter[str]()
     for function in functions:
         body = function.body
@@ -132,7 +136,7 @@ def witnesses(function: Function, functions: list[Function]) -> set[str] | None:
 
     A function in the language SQL cannot leave a mark, so its callers stand for it. Nor can a query that calls it.
     """
-    queries = "".join(path.read_text() for path in STORE.parents[1].rglob("*.queries.sql"))
+    queries = "".join(path.read_text() for path in SOURCES.rglob("*.queries.sql"))
     found, open_functions = {function}, [function]
     while open_functions:
         if not (one := open_functions.pop()).can_mark:

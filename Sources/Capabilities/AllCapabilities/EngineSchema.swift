@@ -75,6 +75,6 @@ extension Schema {
             Text.migration_9_declarations_sql,
         ]
         return Schema(
-            name: "engine", tables: tables.joined(separator: "\n"), migrations: migrations, functions: functions)
+            name: engineName, tables: tables.joined(separator: "\n"), migrations: migrations, functions: functions)
     }()
 }

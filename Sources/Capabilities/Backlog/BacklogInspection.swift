@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// The backlog of a subsystem in numbers. Counts stop at the limit that the reader has given.
@@ -99,25 +100,25 @@ package struct BacklogPlace: Sendable {
 
 extension FleetStore {
     /// The backlogs of the subsystems that are fair or have used theirs, sorted by name.
-    package func backlogs(countMax: Int = FleetOverview.countMax) async throws -> [BacklogRecord] {
+    package func backlogs(countMax: Int = FleetStore.countMax) async throws -> [BacklogRecord] {
         try await pool.execute(SQL.backlogOverview(countMax: countMax))
     }
 
-    /// The subjects with the most jobs. In a backlog of more than ``FleetOverview/countMax`` jobs, counts are lower bounds.
+    /// The subjects with the most jobs. In a backlog of more than `FleetStore.countMax` jobs, counts are lower bounds.
     package func subjects(in subsystem: String, only subject: String? = nil, atMost limit: Int) async throws
         -> [SubjectBacklog]
     {
         try await pool.execute(
-            SQL.backlogSubjects(subsystem: subsystem, countMax: FleetOverview.countMax, subject: subject, limit: limit))
+            SQL.backlogSubjects(subsystem: subsystem, countMax: FleetStore.countMax, subject: subject, limit: limit))
     }
 
     /// The oldest first.
     package func blockedGroups(in subsystem: String, atMost limit: Int) async throws -> [BlockedGroup] {
         try await pool.execute(
-            SQL.backlogBlocked(subsystem: subsystem, countMax: Int64(FleetOverview.countMax), limit: Int64(limit)))
+            SQL.backlogBlocked(subsystem: subsystem, countMax: Int64(FleetStore.countMax), limit: Int64(limit)))
     }
 
-    func place(of job: JobIdentity) async throws -> BacklogPlace? {
+    package func place(of job: JobIdentity) async throws -> BacklogPlace? {
         try await pool.execute(
             SQL.backlogPlace(subsystem: job.subsystem, key: job.key, countMax: BacklogPlace.countMax))
     }

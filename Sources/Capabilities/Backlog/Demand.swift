@@ -1,3 +1,4 @@
+import FleetStore
 import PostgresClient
 
 /// How much work a subsystem has for workers.
@@ -15,11 +16,6 @@ package struct Demand: Sendable {
 }
 
 extension FleetStore {
-    /// The subsystems whose queues were declared.
-    package func knownSubsystems() async throws -> [String] {
-        try await pool.execute(SQL.knownSubsystems())
-    }
-
     /// - Parameter queued: the state of the subsystem's queue; nil if the broker does not answer.
     /// - Returns: nil if it is not known without the broker.
     package func demand(of subsystem: String, queued: (messages: Int, consumers: Int)?) async throws -> Demand? {

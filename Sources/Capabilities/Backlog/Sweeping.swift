@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// The leader's work on the backlog. Each subsystem gets its own transaction, since that holds the subsystem's lock.
@@ -19,12 +20,5 @@ extension FleetStore {
     /// Jobs that have ended without a worker, and are still in the backlog.
     package func endedInBacklog(atMost limit: Int) async throws -> [JobIdentity] {
         try await pool.execute(SQL.endedInBacklog(limit: limit))
-    }
-
-    /// Removes these jobs from the backlog if they have ended and no worker has taken them, so that their groups go on.
-    package func settleEnded(_ jobs: [JobIdentity], term: Int64) async throws {
-        for (subsystem, jobs) in Dictionary(grouping: jobs, by: \.subsystem) {
-            try await pool.execute(SQL.settleEnded(subsystem: subsystem, keys: jobs.keys, term: term))
-        }
     }
 }

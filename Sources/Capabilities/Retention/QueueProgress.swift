@@ -1,12 +1,13 @@
 import AMQPClient
 import FleetBroker
+import FleetDuties
 import FleetModel
 import FleetStore
 import PostgresClient
 
 /// Finds out for retention how far each job queue has been read.
 ///
-/// As in ``QueueComparison``, a marker and the workers' reports show that the earlier messages have left a queue. A worker can still
+/// As in `QueueComparison`, a marker and the workers' reports show that the earlier messages have left a queue. A worker can still
 /// hold some of them. Then we wait until it must have stored them, and send a second marker in case it has returned them instead.
 actor QueueProgress {
     private struct Reading {

@@ -1,3 +1,4 @@
+import FleetDuties
 import FleetModel
 import FleetStore
 import Logging
@@ -6,6 +7,8 @@ import Logging
 actor RetainDuty {
     private let store: FleetStore
     private let configuration: DispatcherConfiguration
+    /// The settings of this process. Those of the fleet go before them.
+    private let own: Retention
     private let queues: QueueProgress
     private let record: LeadershipRecord
     private let logger: Logger
@@ -16,14 +19,15 @@ actor RetainDuty {
     /// The longest pause between rounds. A round also ends after about this time, so that all types get their next turn.
     private static let roundTime: Duration = .seconds(60)
 
-    init(_ context: DutyContext) {
+    init(_ context: DutyContext, _ own: Retention) {
+        self.own = own
         (store, record, logger) = (context.store, context.record, context.logger)
         (configuration, queues) = (context.configuration, QueueProgress(context))
     }
 
     func round(term: Int64) async throws -> Duration {
         try await store.refresh(configuration.shared)
-        let retention = try configuration.shared.fleetWide.applied(to: configuration.settings).retention
+        let retention = try configuration.shared.fleetWide.applied(to: own)
         try await checkRules(of: retention)
         var ranges = try await store.retentionRanges()
         let lags = try await queues.lags(term: term, isNeeded: store.needsQueueLags(ranges, retention))

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// How long finished jobs are kept. During that time a repeat with the same key runs nothing. Afterwards it is a new job.
@@ -15,15 +16,16 @@ package struct Retention: Sendable, Equatable {
 
     package static let hoursMax = 876_000
 
-    package var succeededHours: Int
-    package var discardedHours: Int
+    package var succeededHours = 7 * 24
+    package var discardedHours = 30 * 24
     package var detailsHours = hoursMax
     /// Other times, by type or subsystem.
     package var rules: [String: [Part: Duration]] = [:]
 
-    package init(succeededHours: Int = 7 * 24, discardedHours: Int = 30 * 24) {
-        self.succeededHours = succeededHours
-        self.discardedHours = discardedHours
+    package init() {}
+
+    package init(succeededHours: Int, discardedHours: Int) {
+        (self.succeededHours, self.discardedHours) = (succeededHours, discardedHours)
     }
 
     /// Reads a list of rules such as `mail.send.v1 details=10m succeeded=1d`.
@@ -150,5 +152,13 @@ extension FleetStore {
         let query = SQL.retainSignals(
             hours: retention.otherHours, lag: lags.longest, unread: Array(lags.unread), term: term, atMost: limit)
         return try await pool.execute(query) == limit
+    }
+
+    /// Deletes some rows that no period shows any more.
+    ///
+    /// - Returns: whether more can be left.
+    @discardableResult
+    package func retainHistory(term: Int64, atMost limit: Int = 5_000) async throws -> Bool {
+        try await pool.execute(SQL.retainHistory(term: term, atMost: limit)) >= limit
     }
 }

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// A schedule: creates a job for each tick of a cron expression in a time zone.
@@ -331,7 +332,7 @@ extension FleetStore {
 
     package func scheduleProblems() async throws -> [CronProblem] {
         try await pool.execute(
-            SQL.cronProblems(overdueSeconds: CronProblem.overdueAfter / .seconds(1), limit: FleetOverview.countMax))
+            SQL.cronProblems(overdueSeconds: CronProblem.overdueAfter / .seconds(1), limit: FleetStore.countMax))
     }
 
     /// Creates a job of a schedule now, also if the schedule is paused. Its next tick stays.
@@ -358,5 +359,10 @@ extension FleetStore {
     /// Reads `SUBSYSTEM/KEY`.
     static func identity(ofScheduled job: String) -> JobIdentity {
         JobIdentity(job) ?? JobIdentity(subsystem: job, key: "")
+    }
+
+    /// The name of a schedule of the subsystem whose jobs need the mode `fair`, or nil.
+    package func scheduleThatNeedsFair(in subsystem: String) async throws -> String? {
+        try await pool.execute(SQL.subsystemFairSchedule(subsystem: subsystem))
     }
 }

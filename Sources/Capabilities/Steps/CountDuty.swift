@@ -1,5 +1,7 @@
 import CoreMetrics
+import FleetDuties
 import FleetStore
+import PostgresClient
 
 /// Adds the jobs with steps to `gaia_jobs_total` whose end no worker has seen, such as one that is cancelled in a wait.
 actor CountDuty {
@@ -23,5 +25,14 @@ actor CountDuty {
             Counter(label: "gaia_jobs_total", dimensions: labels, factory: factory).increment(by: end.jobs)
         }
         return ends.map(\.jobs).reduce(0, +) == Self.batchMax ? .milliseconds(20) : .seconds(5)
+    }
+}
+
+extension FleetStore {
+    /// Removes some of the ends that no worker has reported, as when a job was cancelled in a wait, and returns their numbers.
+    package func takeUncountedEnds(term: Int64, atMost limit: Int) async throws -> [(
+        type: String, state: String, jobs: Int
+    )] {
+        try await pool.execute(SQL.takeUncountedEnds(term: term, atMost: limit)).map { ($0.type, $0.state, $0.jobs) }
     }
 }

@@ -1,4 +1,6 @@
 import FleetModel
+import FleetStore
+import FleetWorker
 import PostgresClient
 import Synchronization
 
@@ -6,7 +8,7 @@ import Synchronization
 package final class LedgerSteps: StepLedger {
     private let store: StepStore
     private let claim: ClaimID
-    private let enqueued: EnqueuedJobs
+    private let enqueued: any AttemptWorkflows
     private let grace: Duration
     private let lastAlone = Mutex<Task<StepAnswer, any Error>?>(nil)
 
@@ -14,7 +16,7 @@ package final class LedgerSteps: StepLedger {
     private static let patience: Duration = .seconds(30)
 
     /// - Parameter grace: how long a cancelled handler waits for a write. It must end before its worker's lease does.
-    package init(_ store: StepStore, claim: ClaimID, enqueued: EnqueuedJobs, grace: Duration) {
+    package init(_ store: StepStore, claim: ClaimID, enqueued: any AttemptWorkflows, grace: Duration) {
         (self.store, self.claim, self.enqueued, self.grace) = (store, claim, enqueued, grace)
     }
 
@@ -64,5 +66,11 @@ package final class LedgerSteps: StepLedger {
         } catch let error as PostgresError where DatabaseFault.isData(error) {
             throw StepError.invalid("\(failure): \(error.message); correct the value")
         }
+    }
+}
+
+extension StepStore: WorkerSteps {
+    package func ledger(of claim: ClaimID, enqueued: any AttemptWorkflows, grace: Duration) -> any StepLedger {
+        LedgerSteps(self, claim: claim, enqueued: enqueued, grace: grace)
     }
 }

@@ -1,4 +1,6 @@
+import FleetDuties
 import FleetModel
+import FleetStore
 import PostgresClient
 
 extension FleetStore {
@@ -49,4 +51,8 @@ extension FleetStore {
             ($0.signal, $0.wait)
         }
     }
+}
+
+extension FleetStore: SignalSender {
+    package func send(_ message: SignalMessage) async throws -> SignalAnswer { try await signal(message) }
 }

@@ -1,5 +1,14 @@
 import FleetModel
+import FleetStore
 import PostgresClient
+
+/// Decides what a reader sees of the values that a job has stored.
+package protocol StepReader: Sendable {
+    /// The JSON text as the reader can see it. Nil if it is hidden.
+    ///
+    /// - Parameter child: the called job whose output it is. Nil for the job's own values.
+    func shown(_ text: String, from child: (type: String, subject: String?)?) -> String?
+}
 
 /// The result of a step or the payload of a signal, as much of it as was read.
 package struct StoredValue: Sendable {
@@ -9,9 +18,9 @@ package struct StoredValue: Sendable {
     package let isWhole: Bool
 
     /// Nil if there is no value, or if the caller must not see it.
-    fileprivate init?(_ text: String?, bytes: Int?, _ level: JobAccess.Level) {
-        guard level >= .masked, let text, let bytes else { return nil }
-        self.text = level == .whole ? text : ViewerMask.shapes.json(text)
+    fileprivate init?(_ text: String?, bytes: Int?, from child: (type: String, subject: String?)?, for reader: some StepReader) {
+        guard let text, let bytes, let shown = reader.shown(text, from: child) else { return nil }
+        self.text = shown
         self.bytes = bytes
         isWhole = text.utf8.count == bytes
     }
@@ -93,14 +102,12 @@ package struct StepRecord: Sendable {
     /// It must not be repeated, has begun, and has no result.
     package var isStarted: Bool { state == "started" }
 
-    fileprivate init(_ row: SQL.StepSummaryRow, of job: JobRecord, for access: JobAccess) {
+    fileprivate init(_ row: SQL.StepSummaryRow, for reader: some StepReader) {
         kindName = row.kind
         (number, name, state, isAwaited, signal) = (row.number, row.name, row.state, row.isAwaited, row.signal)
         child = row.child.flatMap { JobIdentity($0) }
         (startedAt, until, finishedAt) = (row.startedAt.iso8601, row.until?.iso8601, row.finishedAt?.iso8601)
-        // The output of a call is a copy, so the rules of the called job hold for it too.
-        let source = row.childType.map { access.level(of: $0, subject: row.childSubject) }
-        output = StoredValue(row.value, bytes: row.bytes, min(job.level, source ?? .whole))
+        output = StoredValue(row.value, bytes: row.bytes, from: row.childType.map { ($0, row.childSubject) }, for: reader)
         isOutputHidden = output == nil && row.bytes != nil
         (undo, isUndone, isSkipped, isInDoubt) = (row.undo, row.isUndone, row.isSkipped, row.isInDoubt)
         (failures, attemptsMax, within) = (row.failures, row.attemptsMax, row.within)
@@ -137,7 +144,7 @@ package struct UnreadSignal: Sendable {
     package let payload: StoredValue?
 
     /// A JSON object.
-    var document: String {
+    package var document: String {
         JSONWriter.object { json in
             json.member("name", name)
             json.member("key", key)
@@ -160,11 +167,14 @@ package struct StepSummary: Sendable {
     /// The oldest first.
     package var signals: [UnreadSignal] = []
     package var signalCount = 0
+
+    /// Of a job without steps and signals.
+    package static let empty = StepSummary()
 }
 
 extension FleetStore {
-    func stepSummary(of record: JobRecord, for access: JobAccess) async throws -> StepSummary {
-        let (job, bytesMax) = (record.identity, StepSummary.valueBytesMax)
+    package func stepSummary(of job: JobIdentity, for reader: some StepReader) async throws -> StepSummary {
+        let bytesMax = StepSummary.valueBytesMax
         let steps = try await pool.execute(
             SQL.stepSummary(
                 valueBytesMax: bytesMax, subsystem: job.subsystem, key: job.key, atMost: StepSummary.stepsMax))
@@ -172,12 +182,12 @@ extension FleetStore {
             SQL.unreadSignals(
                 valueBytesMax: bytesMax, key: job.key, subsystem: job.subsystem, atMost: StepSummary.signalsMax))
         return StepSummary(
-            steps: steps.map { StepRecord($0, of: record, for: access) },
+            steps: steps.map { StepRecord($0, for: reader) },
             stepCount: Int(steps.first?.total ?? 0),
             signals: signals.map { row in
                 UnreadSignal(
                     name: row.name, key: row.signalKey, sentAt: row.sentAt.iso8601,
-                    payload: StoredValue(row.value, bytes: row.bytes, record.level))
+                    payload: StoredValue(row.value, bytes: row.bytes, from: nil, for: reader))
             }, signalCount: Int(signals.first?.total ?? 0))
     }
 
@@ -194,13 +204,13 @@ extension FleetStore {
     ///
     /// - Returns: also the value of `after` for the next page, or nil after the last one.
     package func steps(
-        of job: JobRecord, for access: JobAccess, named name: String? = nil, after: Int = 0, atMost count: Int = 500
+        of job: JobIdentity, for reader: some StepReader, named name: String?, after: Int, atMost count: Int
     ) async throws -> (steps: [StepRecord], next: Int?) {
         let rows = try await pool.execute(
             SQL.stepPage(
                 key: job.key, subsystem: job.subsystem, name: name, after: Int64(after), bytesMax: 1 << 20,
                 atMost: count))
-        let steps = rows.map { StepRecord($0, of: job, for: access) }
+        let steps = rows.map { StepRecord($0, for: reader) }
         let left = Int(rows.first?.total ?? 0)
         return (steps, left > steps.count ? steps.last?.number : nil)
     }
@@ -209,14 +219,14 @@ extension FleetStore {
     ///
     /// - Returns: a JSON object with a member for each step, and the value of `after` for the next page. `unreadableType` is the
     ///   type of a called job whose output the caller must not see. Do not show the page then.
-    package func replaySteps(of job: JobRecord, for access: JobAccess, after: Int) async throws
+    package func replaySteps(of job: JobIdentity, after: Int, canRead: (_ type: String, _ subject: String?) -> Bool) async throws
         -> (steps: String, next: Int?, unreadableType: String?)
     {
         let rows = try await pool.execute(
             SQL.replayPage(key: job.key, subsystem: job.subsystem, after: Int64(after), bytesMax: 1 << 20, atMost: 500))
         let unreadable = rows.first { row in
             guard let type = row.childType else { return false }
-            return access.level(of: type, subject: row.childSubject) < .whole
+            return !canRead(type, row.childSubject)
         }
         let steps = JSONWriter.object { json in
             for row in rows { json.member(named: row.name, json: row.document) }

@@ -1,4 +1,6 @@
 import FleetModel
+import FleetStore
+import FleetWorker
 import Synchronization
 
 /// The workflows of one attempt. It remembers the jobs that the attempt has enqueued, because a failover can lose them while the
@@ -7,7 +9,7 @@ import Synchronization
 /// So each write that relies on those jobs names the server that has stored them, and the ledger checks that name in the same
 /// transaction. These writes are a further enqueue, the record of a step, and the outcome. If the server is another one now, this type
 /// enqueues the jobs again. If that fails, the ledger does not accept the attempt's success: see `Completion.requireJobs`.
-package final class EnqueuedJobs: JobWorkflows {
+package final class EnqueuedJobs: AttemptWorkflows {
     private struct State {
         var server: String?
         /// In order. Nil if they have become too large to keep.
@@ -50,7 +52,7 @@ package final class EnqueuedJobs: JobWorkflows {
     }
 
     /// Calls `write` with ``server``. If the ledger refuses that name, this enqueues the jobs again and repeats the write.
-    func relyingOnJobs<Value>(_ write: (String?) async throws -> Value) async throws -> Value {
+    package func relyingOnJobs<Value>(_ write: (String?) async throws -> Value) async throws -> Value {
         while true {
             let known = server
             do {

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// What the ledger knows about the jobs of one run. Jobs that are still in the broker are not known. See docs/how-to/runs.md.
@@ -18,7 +19,7 @@ package struct RunSummary: Sendable, Equatable {
     }
 
     package let name: String
-    /// The number of jobs in each state that occurs: a ``JobState``, one of ``JobFilter/waits``,
+    /// The number of jobs in each state that occurs: a ``JobState``, one of `JobFilter.waits`,
     /// `dead-lettered` (its message is in `gaia.dead`), `skipped` (it runs only on failure, and nothing failed),
     /// or `caught` (it has failed, and its caller has gone on).
     package let counts: [String: Int]
@@ -113,49 +114,6 @@ package struct RunCancelAnswer: Sendable, Equatable {
     package let cancelled, requested, spared: Int
     /// False if the leader cancels the rest, because the run is large or some jobs were locked.
     package let isComplete: Bool
-}
-
-package struct RunRetryAnswer: Sendable, Equatable {
-    package enum Outcome: String, Sendable {
-        /// The request to cancel is lifted, if there was one. ``RunRetryAnswer/retried`` can be 0.
-        case retried
-        /// The ledger has no job of the run, and no request to cancel it.
-        case unknown
-        /// Nothing was changed: a job that was asked to stop, a clean-up job, or another tick of its schedule still runs.
-        /// Try again when it has ended.
-        case busy
-    }
-
-    package let outcome: Outcome
-    /// Jobs that run again.
-    package let retried: Int
-    /// Whether a request to cancel the run was lifted.
-    package let wasCancelled: Bool
-    /// For ``Outcome/busy``: one such job.
-    package let busyJob: JobIdentity?
-}
-
-/// A cursor that no earlier page has returned.
-package struct InvalidCursor: Error, CustomStringConvertible {
-    package var description: String { "the cursor is not valid; use the one that the previous page returned" }
-}
-
-/// A place in an index: `MICROSECONDS/NAME`, or empty for its start.
-struct IndexCursor {
-    let microseconds: Int64?
-    let name: String
-
-    /// A time after all jobs. PostgreSQL converts times up to it exactly.
-    static let microsecondsMax: Int64 = 1 << 53
-
-    init(_ text: String) throws(InvalidCursor) {
-        let digits = text.utf8.prefix { $0 != UInt8(ascii: "/") }
-        microseconds = Int64(String(decoding: digits, as: UTF8.self))
-        name = String(decoding: text.utf8.dropFirst(digits.count + 1), as: UTF8.self)
-        guard text.isEmpty || (0...Self.microsecondsMax).contains(microseconds ?? -1), !text.utf8.contains(0) else {
-            throw InvalidCursor()
-        }
-    }
 }
 
 extension RunJob {
@@ -283,26 +241,11 @@ extension FleetStore {
         try await pool.execute(SQL.runCancel(run: name, reason: reason, includesCleanup: includesCleanup))
     }
 
-    /// Cancels some stored jobs of one cancelled run, and retries the jobs that the retry of one run has missed.
+    /// Cancels some stored jobs of one cancelled run.
     ///
     /// - Returns: false if no run was due for that.
     @discardableResult
     package func sweepCancelledRun(term: Int64) async throws -> Bool {
-        let cancelled = try await pool.execute(SQL.sweepRun(term: term))
-        let lifted = try await pool.execute(SQL.sweepLiftedRun(term: term))
-        return cancelled + lifted > 0
-    }
-
-    /// A job that must end before the run can be retried.
-    package func busyJob(ofRun name: String) async throws -> String? {
-        try await pool.execute(SQL.runBusyJob(run: name))
-    }
-
-    /// - Parameter jobs: those that have ended and run again, as `SUBSYSTEM/KEY`.
-    package func retryRun(_ name: String, repeating jobs: [String] = []) async throws -> RunRetryAnswer {
-        let row = try await pool.execute(SQL.runRetry(run: name, repeatedJobs: jobs))
-        return try RunRetryAnswer(
-            outcome: .init(stored: row.outcome), retried: row.retried, wasCancelled: row.wasCancelled,
-            busyJob: row.busyJob.flatMap { JobIdentity($0) })
+        try await pool.execute(SQL.sweepRun(term: term)) > 0
     }
 }

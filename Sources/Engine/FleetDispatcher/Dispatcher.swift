@@ -2,6 +2,7 @@ import AMQPClient
 import CoreMetrics
 import FleetBroker
 import FleetBrokerHealth
+import FleetDuties
 import FleetModel
 import FleetStore
 import Logging
@@ -137,40 +138,26 @@ package final class Dispatcher: Service {
             counters: requestedJobs, logger: logger)
         let unroutable = UnroutableService(
             store: requestStore, publisher: publisher, configuration: configuration, logger: logger)
-        // It waits for no open transaction, and must not wait for a connection behind requests that do.
-        let ordered = OrderedService(
-            store: store, publisher: publisher, configuration: configuration, logger: logger)
         let (eventsDue, wakesDue, resultsDue) = (AsyncSignal(), AsyncSignal(), AsyncSignal())
         let record = self.leadership
-        let demand = DemandService(store: store, amqp: configuration.amqp, record: record, logger: logger)
         let context = DutyContext(
             store: store, publisher: publisher, record: record, logger: logger, configuration: configuration)
-        let (poll, jobsDue) = (configuration.poll, context.jobsDue)
+        let (poll, jobsDue, refusing) = (configuration.poll, context.jobsDue, RefusingQueues())
         let duties = [
-            Duty("stage", wakeUp: jobsDue, context.stageJobs),
-            Duty("cron", context.runSchedules),
-            Duty("retain", RetainDuty(context).round),
+            Duty("stage", wakeUp: jobsDue) { try await context.stageJobs(term: $0, refusing: refusing) },
             Duty("compare", QueueComparison(context, link: publishing).round),
             Duty("rescue", RescueDuty(context).round),
-            Duty("sweep", wakeUp: context.epochEnded, context.sweepBacklogs),
-            Duty("read", context.readQueues),
-            Duty("bulk", context.advanceBulkActions),
             Duty("wake", wakeUp: wakesDue, WakeDuty(store: store, poll: poll).round),
-            Duty("workflow", WorkflowDuty(store: store, poll: poll).round),
             Duty("outbox", wakeUp: eventsDue, context.publishOutbox),
             Duty("results", wakeUp: resultsDue, context.publishResults),
             Duty("repeat", context.repeatResults),
             Duty("cancel", context.cancelJobs),
-            Duty("history", context.foldHistory),
-            Duty("count", CountDuty(context).round),
-            Duty("letters", LetterDuty(context).round),
-            Duty("measure", context.measure),
         ]
         var database = configuration.database
         database.applicationName = "gaia leadership"
         let leadership = Leadership(
             store: store, name: configuration.name, payloadBytesMax: configuration.payloadBytesMax, logger: logger,
-            duties: try duties + configuration.duties(context),
+            duties: try duties + configuration.capabilities.duties(context) + configuration.duties(context),
             record: record, connection: PostgresDedicated(configuration: database, logger: logger),
             hasBroker: { [publisher] in publisher.isConnected })
         @Sendable func followNotifications() async {
@@ -189,10 +176,12 @@ package final class Dispatcher: Service {
                 }
             }
         }
-        try await runTogether([
-            publisher.run, consumer.run, leadership.run, demand.run, requests.run, requests.followTypes, unroutable.run,
-            ordered.run, followNotifications, { [self] in await store.follow(configuration.shared) },
-        ]) { [self] in
+        var services: [@Sendable () async throws -> Void] = [
+            publisher.run, consumer.run, leadership.run, requests.run, requests.followTypes, unroutable.run,
+            followNotifications, { [self] in await store.follow(configuration.shared) },
+        ]
+        services += configuration.capabilities.services(context)
+        try await runTogether(services) { [self] in
             logger.info("dispatcher \(configuration.name) serves")
             onReady()
             // Returns at a graceful shutdown, or when it is cancelled because a connection has failed for good.

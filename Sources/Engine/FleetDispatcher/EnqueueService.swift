@@ -1,6 +1,7 @@
 import AMQPClient
 import CoreMetrics
 import FleetBroker
+import FleetDuties
 import FleetModel
 import FleetObservability
 import FleetStore
@@ -23,7 +24,7 @@ import Tracing
 ///
 /// A request can also be one `SignalMessage`.
 final class EnqueueService: Sendable {
-    private let store: FleetStore
+    private let signals: any SignalSender
     private let enqueuer: Enqueuer
     private let deadLetters: DeadLettering
     private let publisher: AMQPPublisher
@@ -46,10 +47,10 @@ final class EnqueueService: Sendable {
         store: FleetStore, publisher: AMQPPublisher, consumer: AMQPConsumer, configuration: DispatcherConfiguration,
         counters: [EnqueueResult.Status: Counter], logger: Logger
     ) {
-        (self.store, self.counters) = (store, counters)
+        (signals, self.counters) = (configuration.capabilities.signals(store), counters)
         deadLetters = DeadLettering(store: store, publisher: publisher, name: configuration.name, logger: logger)
         enqueuer = Enqueuer(
-            ledger: store, publisher: publisher, payloadBytesMax: configuration.payloadBytesMax,
+            ledger: store, schedules: configuration.capabilities.schedules(store), publisher: publisher, payloadBytesMax: configuration.payloadBytesMax,
             check: configuration.jobCheck, patience: Self.patience, uncheckedAfter: Self.ledgerWait)
         self.publisher = publisher
         self.consumer = consumer
@@ -145,7 +146,7 @@ final class EnqueueService: Sendable {
         var flaw: String?
         do {
             let status = try await RetryLoop(limit: Self.patience)(isHopeless: { !isOutage($0) }) {
-                try await store.signal(signal)
+                try await signals.send(signal)
             }
             json.member("status", status.rawValue)
         } catch  where isOutage(error) || error is CancellationError {

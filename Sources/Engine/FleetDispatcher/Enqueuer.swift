@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetBroker
+import FleetDuties
 import FleetModel
 import FleetObservability
 import FleetStore
@@ -21,25 +22,6 @@ extension EnqueueResult {
     }
 }
 
-/// What an ``Enqueuer`` reads from the ledger.
-package protocol LedgerReader: Sendable {
-    /// The types that the fleet knows. The reader may leave out those that are not wanted.
-    func knownTypes(for wanted: Set<JobType>) async throws -> KnownTypes
-    /// The records of the known types, and the definitions that the reader has of them.
-    func typeDetails() async throws -> (records: [JobTypeRecord], definitions: [JobDefinition])
-    func schemas(of type: JobType) async throws -> [String]
-    func releases(of type: JobType) async throws -> [TypeRelease]
-    func roots() async throws -> [RootRecord]
-    func compareWithLedger(_ documents: [JobDocument]) async throws -> [ScheduleAnswer?]
-}
-
-extension FleetStore: LedgerReader {
-    package func knownTypes(for _: Set<JobType>) async throws -> KnownTypes { try await knownTypes() }
-    package func typeDetails() async throws -> (records: [JobTypeRecord], definitions: [JobDefinition]) {
-        (try await jobTypes(), [])
-    }
-}
-
 /// Enqueues the jobs of `gaia enqueue`, and of requests over HTTP and AMQP. Immediate jobs are published to the broker. Delayed jobs and
 /// schedules are written to the ledger. Jobs that no worker could run are refused. It returns after broker or ledger have
 /// confirmed. A repeat is answered from the ledger, and is published again only if its `reply_to` must get the result.
@@ -56,6 +38,7 @@ package final class Enqueuer: Sendable {
     package typealias Relay = ([JobDocument]) async throws -> [EnqueueResult]
 
     private let ledger: any LedgerReader
+    private let schedules: (any ScheduleWriter)?
     private let publisher: AMQPPublisher?
     private let payloadBytesMax: @Sendable () -> Int
     private let patience: Duration
@@ -70,18 +53,19 @@ package final class Enqueuer: Sendable {
 
     /// - Parameters:
     ///   - ledger: a `FleetStore`, unless each request has a relay.
+    ///   - schedules: nil if each request has a relay.
     ///   - publisher: nil if the requests have a relay, or only schedules.
     ///   - patience: how long to wait for the database before the jobs are reported as failed. The publisher has its own
     ///     time limit for the broker.
     ///   - uncheckedAfter: if the ledger does not answer in this time, immediate jobs are published anyway, and a worker finds the
     ///     repeats among them. With nil, no job is published before the ledger has it.
     package init(
-        ledger: any LedgerReader, publisher: AMQPPublisher?,
+        ledger: any LedgerReader, schedules: (any ScheduleWriter)?, publisher: AMQPPublisher?,
         payloadBytesMax: @autoclosure @escaping @Sendable () -> Int, check: JobCheck, patience: Duration,
         uncheckedAfter: Duration? = nil
     ) {
         (self.ledger, self.publisher, self.payloadBytesMax) = (ledger, publisher, payloadBytesMax)
-        (self.patience, self.uncheckedAfter) = (patience, uncheckedAfter)
+        (self.schedules, self.patience, self.uncheckedAfter) = (schedules, patience, uncheckedAfter)
         known = KnownTypesCache(ledger: ledger, check: check)
     }
 
@@ -252,32 +236,10 @@ package final class Enqueuer: Sendable {
     private func put(
         _ entry: Entry, for request: ChangeRequest?, until end: ContinuousClock.Instant, _ lines: inout [EnqueueResult]
     ) async -> (any Error)? {
-        guard let schedule = CronSchedule(entry.document) else { return nil }
+        guard let schedules else { preconditionFailure("without a writer of schedules, a request needs a relay") }
+        let part = request?.part(entry.line, content: entry.document.with { $0.traceparent = nil }.line)
         do {
-            let answer = try await patiently(until: end) {
-                guard
-                    let request = request?.part(entry.line, content: entry.document.with { $0.traceparent = nil }.line)
-                else {
-                    return try await self.store.put(schedule)
-                }
-                return try await self.store.once(
-                    Change("set schedule", on: schedule.job.key), for: request,
-                    outcome: { (answer: CronPutAnswer) in
-                        (answer.isChanged ? "The schedule was set." : "Nothing was changed.", answer.isChanged)
-                    }
-                ) { _ in try await self.store.put(schedule) }
-            }
-            lines[entry.line].status = answer.isChanged ? .scheduled : .duplicate
-            lines[entry.line].message = answer.remark
-            lines[entry.line].nextAt = answer.nextAt
-            return nil
-        } catch let refusal as RequestRefusal {
-            lines[entry.line].status = .invalid
-            (lines[entry.line].ownCode, lines[entry.line].message) = (refusal.rawValue, refusal.description)
-            return nil
-        } catch  where error is UnknownZone || error is InvalidJobDocument || DatabaseFault.isData(error) {
-            lines[entry.line].status = .invalid
-            lines[entry.line].message = "\(error)"
+            lines[entry.line] = try await patiently(until: end) { try await schedules.setSchedule(entry.document, for: part) }
             return nil
         } catch {
             fail([entry], error, &lines)

@@ -1,3 +1,4 @@
+import FleetDuties
 import FleetModel
 import FleetStore
 import Logging
@@ -33,8 +34,6 @@ struct Leadership: Sendable {
     static let renewInterval: Duration = .seconds(1)
     /// A leader that has not renewed its term for this long is deposed.
     static let lease: Duration = .seconds(4)
-    /// The heartbeat of the connection that the leader publishes on. A silent broker is noticed after two of them.
-    static let heartbeat: Duration = .seconds(3)
     /// How long a leader can be without the broker. If the broker is gone for all, the followers have noticed that by then.
     static let brokerGrace: Duration = .seconds(2)
     /// How long a dispatcher without the broker leaves the lead to one that has it.

@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetBrokerHealth
+import FleetDuties
 import FleetModel
 import FleetStore
 import Logging

@@ -1,3 +1,4 @@
+import FleetDuties
 import FleetModel
 import FleetStore
 import Logging

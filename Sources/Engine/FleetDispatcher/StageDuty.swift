@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetBroker
+import FleetDuties
 import FleetModel
 import FleetStore
 import Logging
@@ -14,7 +15,7 @@ extension DutyContext {
     /// The pause after a round that found jobs for the backlog, and admitted none.
     private static let idlePause: Duration = .milliseconds(20)
 
-    func stageJobs(term: Int64) async throws -> Duration {
+    func stageJobs(term: Int64, refusing: RefusingQueues) async throws -> Duration {
         // Jobs that wait for the broker would fill every batch.
         let isBacklogOnly = !publisher.isOpen
         let bytesMax = configuration.payloadBytesMax

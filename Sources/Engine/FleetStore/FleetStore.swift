@@ -16,32 +16,27 @@ import PostgresClient
 ///  limits: take ─▶ units of a rate │ share ─▶ permits │ close ─▶ nobody can use it
 /// ```
 ///
-/// Each capability has a folder. Begin with its `*.tables.sql`, which says what it is for. `*.functions.sql` has the rules that run in
+/// This target has only the plain fleet. The backlog, workflows, steps, schedules and retention are in `Sources/Capabilities`, and what
+/// operators do is in FleetOperator. They extend this type. The tables and functions of all of them are one schema, which
+/// AllCapabilities puts together.
+///
+/// Each topic has a folder. Begin with its `*.tables.sql`, which says what it is for. `*.functions.sql` has the rules that run in
 /// the database, and `*.queries.sql` has the statements that programs send. `./gaia sql` writes a Swift function for each statement into
 /// `Generated`, and the Swift files of the folder call these.
 ///
 /// ## The order of the folders
 ///
-/// The SQL of a folder uses only its own functions, views, types and tables, and those of the folders below it. Read `Jobs` first.
-/// `FolderOrderTests` compares the SQL with this drawing and with the table of hooks.
+/// Each folder builds on those below it. Read `Jobs` first.
 ///
 /// ```
 ///  the whole ledger  ┌ Migrations  applying schemas, and who can call which function
 ///                    │ Effects     the triggers that tell the other folders about a job's changes
-///                    │ Inspection  what operators can see
-///                    │ Recovery    lost messages and lost commits
-///                    └ Retention   deleting old jobs, and erasing people
-///  what moves jobs   ┌ Schedules   cron
-///                    │ Control     what operators do: resolve, pause, and act in bulk
+///                    └ Recovery    lost messages and lost commits
+///  what moves jobs   ┌ Control     pauses, cancellations, and the record of requests that change something
 ///                    │ Publishing  the leader publishes due jobs and stored results
 ///                    │ Claims      a worker claims a job, and completes it
 ///                    │ Waking      a waiting job continues
-///                    │ Calls       a step enqueues a child job, and waits for it
-///                    └ Retry       a job or a run that has ended runs again
-///  what jobs wait in ┌ Workflows   jobs that wait for other jobs, and runs
-///                    │ Enqueueing  new jobs, and repeats of stored ones
-///                    │ Steps       the recorded parts of a job, its waits, and signals
-///                    └ Backlog     priorities, fair shares and groups
+///                    └ Enqueueing  new jobs, and repeats of stored ones
 ///  what jobs use     ┌ Failures    discarded jobs by cause, and dead letters
 ///                    │ History     counts over time
 ///                    │ Logs        what attempts have logged
@@ -55,36 +50,6 @@ import PostgresClient
 ///                    │ Workers     leases, the leader's term, rising tokens, subsystems and job types
 ///                    └ Database    conversions and notifications
 /// ```
-///
-/// Only these hooks are used from a folder below their own:
-///
-/// | hook | used in | why |
-/// |---|---|---|
-/// | `gaia.ending_needs` | `Jobs` | a job with steps must stop its children and undo its steps before it ends |
-/// | `gaia.needs_undo` | `Jobs` | to cancel a discarded job that has steps to undo means to give it up |
-/// | `gaia.needs_undo` | `Failures` | such a job winds down when it is dropped |
-/// | `gaia.needs_undo` | `Retry` | our advice says whether giving a discarded job up would undo its steps |
-/// | `gaia.interrupted_step` | `Jobs` | the error of an indeterminate job names the step that has no result |
-/// | `gaia.unknown_step` | `Jobs` | so does that of a job with a step that this release cannot read |
-/// | `gaia.forget_decoding` | `Jobs` | a restarted job gets a new chance, even if its payload has crashed workers |
-/// | `gaia.migration` | `Roles` | the jobs of release 0.1.0 do not name all their senders, so we must know when it last ran |
-/// | `gaia.break_group_cycles` | `Backlog` | a group can wait for itself through dependencies and calls |
-/// | `gaia.unread_queue` | `Backlog` | a bulk action can count queued jobs only after they have moved to the backlog |
-/// | `gaia.start_child` | `Steps` | a step that calls a job must create it in the same transaction |
-/// | `gaia.is_orphan` | `Steps` | a step must call its child again if only another caller has cancelled it |
-/// | `gaia.forget_dependencies` | `Enqueueing` | a job that reuses a key must not inherit the old job's dependencies |
-/// | `gaia.make_room` | `Workflows` | a handler's new child can replace a withdrawn one |
-/// | `gaia.recall_dependents` | `Workflows` | the jobs that waited for the withdrawn child must wait for the new one |
-/// | `gaia.delete_left_over` | `Workflows` | a job that reuses a key must not inherit the jobs that the old job has enqueued |
-/// | `gaia.delete_left_over` | `Calls` | nor those that it has called |
-/// | `gaia.tick_of` | `Workflows` | a job can wait for a tick of a schedule, whose job does not exist yet |
-/// | `gaia.overlapping_jobs` | `Retry` | a retry takes only one tick of a schedule whose ticks must not overlap |
-/// | `gaia.overlapping_job` | `Retry` | an old tick must not run again beside the current one |
-/// | `gaia.hold_schedules` | `Retry` | no tick can start while an old one is being retried |
-/// | `gaia.people_of_schedule` | `Control` | a line under Activity stores whom its schedule is for |
-/// | `gaia.exclusive_schedule` | `Control` | a bulk retry takes one tick of such a schedule at a time |
-/// | `gaia.overlapping_job` | `Control` | a bulk retry waits while another tick runs, and to resolve a step is refused then |
-/// | `gaia.hold_schedules` | `Control` | no tick can start while they run a job of an old one again |
 ///
 /// A folder can also put a trigger on a table below it, as `Effects` does on gaia.job. The lower folder does not know of it.
 ///
@@ -102,6 +67,9 @@ package struct FleetStore: Sendable {
     package func lockingJobs<Answer>(_ query: PostgresQuery<Answer>) async throws(PostgresError) -> Answer {
         try await pool.execute(isImpatient ? query.impatient : query)
     }
+
+    /// The time of the database.
+    package func now() async throws -> PostgresTimestamp { try await pool.execute(SQL.now()) }
 
     /// Repeats `write` after each lock timeout, for example because processes that start at the same time write the same rows.
     ///
@@ -137,6 +105,9 @@ package struct FleetStore: Sendable {
         ) { given, _ in given }
         return keyed
     }
+
+    /// Counts for people stop here: this value means this many or more.
+    package static let countMax = 10_000
 
     /// Class of the workers' liveness locks: the advisory lock (class, worker id). The bytes spell "GAIA".
     package static let livenessLockClass: Int32 = 0x4741_4941

@@ -2,6 +2,9 @@ import FleetModel
 
 /// The part of the database that the engine or one feature owns.
 package struct Schema: Sendable {
+    /// The name of the schema that every process needs. AllCapabilities puts it together.
+    package static let engineName = "engine"
+
     package let name: String
     /// The PostgreSQL schema that contains its objects. The migration creates it.
     let namespace: String

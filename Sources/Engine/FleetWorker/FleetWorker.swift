@@ -21,5 +21,6 @@
 /// the unacknowledged delivery serves as the outbox. After a crash at any point the message is redelivered, and the ledger says
 /// what is left to do. For a job that runs long, a row in the ledger takes the place of the delivery: see `HandOver`.
 ///
-/// Start reading with `Core/WorkerCore.swift`, which makes all decisions.
+/// Start reading with `Core/WorkerCore.swift`, which makes all decisions. `WorkerCapabilities.swift` has all that a worker needs from
+/// the backlog, workflows, steps and schedules.
 enum FleetWorkerOverview {}

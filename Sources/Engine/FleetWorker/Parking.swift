@@ -63,7 +63,7 @@ extension Worker {
             }
         }
         if !publication.isParked, let ended = try await end(refusal) { return ended }
-        try await store.settle([taken], isPublished: false, pause: pause)
+        try await backlog.settle([taken], isPublished: false, pause: pause)
         if parkingLines.withLock({ $0.take(at: .now) }) != nil {
             logger.info("parked (\(refusal.rejection.reason.rawValue)): \(taken.identity) stays in the backlog")
         }
@@ -149,7 +149,7 @@ extension Worker {
         }
         if fitting.contains(where: { $0.isLive }) { return (untilTaken, false) }
         // The job was valid for a release that is gone. Only the deploy has made it invalid, so it waits for a correction.
-        let history = try await store.schemaHistory(of: [type])[type.name] ?? []
+        let history = try await store.schemaHistory(of: [type.name])[type.name] ?? []
         if history.contains(where: { admits($0) && !SchemaFit.isNewer(value, than: $0, own: ownSchema) }) {
             return (untilTaken, true)
         }
@@ -160,7 +160,7 @@ extension Worker {
     func checkTypes(_ definitions: [JobDefinition]) async throws {
         // An intake decodes no payloads.
         guard configuration.mode == .push else { return }
-        let history = try await store.schemaHistory(of: definitions.map(\.type))
+        let history = try await store.schemaHistory(of: definitions.map(\.type.name))
         for definition in definitions.sorted(by: { $0.type.name < $1.type.name }) {
             try definition.checkDefaults()
             let (own, schemas) = (JobTypeRecord(definition).schema, history[definition.type.name] ?? [])

@@ -55,10 +55,11 @@ public final class Worker: Service {
     let liveness: LivenessLock?
     let locks: LockClient
     let limits: LimitClient
-    let workflows: LedgerWorkflows
+    let backlog: any WorkerBacklog
+    let workflows: any WorkerWorkflows
     let senderCheck: JobContext.SenderCheck
     let markedNames: MarkedNameCheck
-    let steps: StepStore
+    let steps: any WorkerSteps
     /// Nil if none of its subsystems opens roots.
     let roots: RootWatch?
     let brokerHints = BrokerHints()
@@ -182,10 +183,11 @@ public final class Worker: Service {
             configuration.mode == .push
             ? LivenessLock(store: store, database: database, lease: configuration.lease, logger: logger) : nil
         locks = LockClient(store: store, logger: logger)
-        workflows = LedgerWorkflows(store: store)
+        backlog = configuration.capabilities.backlog(store)
+        workflows = configuration.capabilities.workflows(store)
         senderCheck = { [store] in try await store.senderRefusal(of: $0, kind: $1, name: $2) }
         markedNames = MarkedNameCheck(definitions, store: store)
-        steps = StepStore(store, shared: configuration.shared)
+        steps = configuration.capabilities.steps(store, configuration.shared)
         limits = LimitClient(store: store, worker: configuration.name, logger: logger)
         roots = owned.compactMap { ($0 as? any RootOwner)?.workerRoots as? any ComparedSettings }.first.map { [store] in
             RootWatch($0, definitions: definitions, store: store, logger: logger)
@@ -224,7 +226,7 @@ public final class Worker: Service {
                 try await retryingLocks { _ = try await roots?.compare(as: worker) }
                 try await retryingLocks { try await store.remember(reportedDefinitions) }
                 if configuration.mode == .push {
-                    try await retryingLocks { try await declareSchedules(of: reportedDefinitions, as: worker) }
+                    try await retryingLocks { try await declareSchedules(as: worker) }
                 }
                 // The pauses come first, so that no paused job starts.
                 feed(.paused(try await currentPauses()))
@@ -252,6 +254,11 @@ public final class Worker: Service {
 
     /// The definitions, without those that take all types of a subsystem.
     private var reportedDefinitions: [JobDefinition] { definitions.filter { $0 == $1.type.name }.map(\.value) }
+
+    private func declareSchedules(as worker: Int64) async throws {
+        try await configuration.capabilities.schedules(store).declareSchedules(
+            of: reportedDefinitions, by: worker, payloadBytesMax: configuration.shared.payloadBytesMax, logger: logger)
+    }
 
     private func retryingLocks<Value>(_ write: () async throws -> Value) async throws -> Value {
         try await store.retryingLocks(

@@ -145,7 +145,7 @@ extension Worker {
         }
         let trace = trace(run)
         let claimant = LockClaimant(job: arrival.identity, token: ownership.token, owner: run.owner)
-        let enqueued = EnqueuedJobs(workflows)
+        let enqueued = workflows.forAttempt()
         defer { run.handler.enqueuedOn.withLock { $0 = enqueued.server } }
         let context = JobContext(
             type: arrival.job.type, key: arrival.job.key, attempt: ownership.attempt, token: ownership.token,
@@ -184,7 +184,7 @@ extension Worker {
         steps.afterGrace(atMost: hasGrace ? left : .zero) { [handler = run.handler] in handler.cancel() }
     }
 
-    private func confirm(_ enqueued: EnqueuedJobs, of run: Run) async {
+    private func confirm(_ enqueued: any AttemptWorkflows, of run: Run) async {
         do { try await enqueued.confirm() } catch {
             // The ledger checks the server again when it gets the outcome.
             logger.info("cannot confirm the jobs that \(run.identity) has enqueued: \(error)", metadata: metadata(run))
@@ -212,10 +212,10 @@ extension Worker {
             "this attempt (token \(claimant.token)) no longer owns \(claimant.job); another worker may run it")
     }
 
-    private func steps(of run: Run, _ enqueued: EnqueuedJobs, on watch: ChildTaskWatch) -> AttemptSteps {
+    private func steps(of run: Run, _ enqueued: any AttemptWorkflows, on watch: ChildTaskWatch) -> AttemptSteps {
         // A cancelled handler has a fifth of the lease to end, and may need two writes.
-        let ledger = LedgerSteps(
-            steps, claim: ClaimID(run.identity, token: run.ownership.token), enqueued: enqueued,
+        let ledger = self.steps.ledger(
+            of: ClaimID(run.identity, token: run.ownership.token), enqueued: enqueued,
             grace: min(configuration.lease / 20, .seconds(2)))
         let canRunAgain = run.arrival.run.isRepeatable
         // The end of the drain time could interrupt a step that must not be repeated.

@@ -14,7 +14,8 @@ package struct WorkerConfiguration: ProcessConfiguration {
     package var amqp: AMQPConfiguration
     package var database: PostgresConfiguration
     /// The worker waits at its start until the database has them.
-    package var schemas: [Schema] = [.engine]
+    package var schemas: [Schema]
+    let capabilities: WorkerCapabilities
     /// Shown in tables, logs and events.
     package var name: String
     package var host: String
@@ -43,11 +44,14 @@ package struct WorkerConfiguration: ProcessConfiguration {
     /// Where this process kills itself, for tests.
     package var fault: FaultPoint?
 
-    package init(amqp: AMQPConfiguration, database: PostgresConfiguration, name: String, host: String) {
+    /// `AllCapabilities` has an initializer that supplies the last two.
+    package init(amqp: AMQPConfiguration, database: PostgresConfiguration, name: String, host: String, schemas: [Schema], capabilities: WorkerCapabilities) {
         self.amqp = amqp
         self.database = database
         self.name = name
         self.host = host
+        self.schemas = schemas
+        self.capabilities = capabilities
     }
 
     package func slotCount(of subsystem: String) -> Int {

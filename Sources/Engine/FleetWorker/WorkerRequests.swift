@@ -73,7 +73,7 @@ extension Worker {
                         job: $0.job, payload: $0.payload, attemptsMax: $0.job.attemptsMax ?? 0,
                         publishedAt: $0.publishedAt, delay: $0.delay) : $0.claim
             }
-            let answers = try await batchStore.store(requests, by: owner)
+            let answers = try await configuration.capabilities.backlog(batchStore).store(requests, by: owner)
             for (arrival, answer) in zip(batch, answers) {
                 // Here every new job counts as parked, so that answer is no repeat.
                 if case .parked = answer { continue }
@@ -124,13 +124,13 @@ extension Worker {
     }
 
     private func settleAndPick(_ request: BacklogRequest) async throws -> WorkerCore.Response {
-        try await store.settle(request.returned, isPublished: false)
+        try await backlog.settle(request.returned, isPublished: false, pause: nil)
         guard var pick = request.pick else {
-            try await store.settle(request.acknowledged, isPublished: true)
+            try await backlog.settle(request.acknowledged, isPublished: true, pause: nil)
             return .picked(request, [], refused: [], wait: nil)
         }
         pick.lacks = roots?.lacking.sorted() ?? []
-        let (jobs, wait) = try await store.pick(pick, settling: request.acknowledged, isRepeat: request.isRepeat)
+        let (jobs, wait) = try await backlog.pick(pick, settling: request.acknowledged, isRepeat: request.isRepeat)
         var (arrivals, refused): ([Arrival], [RejectedDelivery]) = ([], [])
         var left: [(delivery: BacklogDelivery, roots: Set<String>)] = []
         for (taken, parsed) in zip(jobs, try await parse(jobs)) {
@@ -146,7 +146,7 @@ extension Worker {
             }
         }
         // If this fails, the pick is repeated, and gets the jobs that are still taken.
-        try await store.leave(left)
+        try await backlog.leave(left)
         counters.count(.parked, left.count)
         return .picked(request, arrivals, refused: refused, wait: left.isEmpty ? wait : .zero)
     }

@@ -93,7 +93,7 @@ extension Worker {
 
     /// An intake stores all jobs.
     func currentBacklogs() async throws -> [String: BacklogState] {
-        if configuration.mode == .push { return try await store.backlogStates(of: subsystems) }
+        if configuration.mode == .push { return try await backlog.backlogStates(of: subsystems) }
         return Dictionary(uniqueKeysWithValues: subsystems.map { ($0, BacklogState(isUsed: true, wait: nil)) })
     }
 

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetOperator
 import FleetPages
 import FleetStatus
 import FleetStore

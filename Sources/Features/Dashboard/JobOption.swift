@@ -1,6 +1,8 @@
 import FleetModel
+import FleetOperator
 import FleetPages
 import FleetStore
+import SchedulesCapability
 
 /// A field of the forms for jobs and schedules. It becomes a member of a `JobDocument`, which checks it as at every other entrance.
 struct JobOption {

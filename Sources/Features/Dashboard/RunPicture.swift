@@ -1,7 +1,9 @@
 import FleetModel
+import FleetOperator
 import FleetPages
 import FleetStatus
 import FleetStore
+import WorkflowsCapability
 
 /// The graph and the timeline on the page of a run.
 struct RunPicture {

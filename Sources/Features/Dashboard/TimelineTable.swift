@@ -1,3 +1,4 @@
+import FleetOperator
 import FleetPages
 import FleetStatus
 import FleetStore

@@ -1,3 +1,4 @@
+import AllCapabilities
 import FleetModel
 import FleetStore
 import FleetWeb

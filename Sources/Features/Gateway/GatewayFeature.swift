@@ -1,6 +1,6 @@
 import ArgumentParser
 import FleetConfiguration
-import FleetDispatcher
+import FleetDuties
 import FleetHost
 import FleetModel
 import FleetPages

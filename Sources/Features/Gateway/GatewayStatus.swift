@@ -2,6 +2,7 @@ import AMQPClient
 import FleetHost
 import FleetModel
 import FleetOperations
+import FleetOperator
 import FleetStore
 import FleetWeb
 import HTTPTypes
@@ -67,7 +68,7 @@ final class GatewayStatus: Sendable {
             json.member("jobs_scheduled", fleet.scheduledJobs)
             json.member("jobs_overdue", fleet.overdue)
             json.member("jobs_discarded", discarded)
-            let isExact = max(fleet.scheduledJobs, fleet.overdue, discarded) < FleetOverview.countMax
+            let isExact = max(fleet.scheduledJobs, fleet.overdue, discarded) < FleetStore.countMax
             json.member("counts_are_exact", json: "\(isExact)")
             json.endObject()
         }

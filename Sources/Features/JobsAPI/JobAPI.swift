@@ -1,9 +1,9 @@
 import AMQPClient
 import FleetBroker
-import FleetDispatcher
 import FleetHost
 import FleetModel
 import FleetOperations
+import FleetOperator
 import FleetPages
 import FleetStatus
 import FleetStore

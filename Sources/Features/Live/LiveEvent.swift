@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetModel
+import FleetOperator
 import FleetStore
 import NIOCore
 

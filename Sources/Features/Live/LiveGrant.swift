@@ -1,4 +1,5 @@
 import Digests
+import FleetOperator
 import FleetStore
 import FleetWeb
 import NIOCore

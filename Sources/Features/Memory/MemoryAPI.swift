@@ -1,7 +1,9 @@
+import BacklogCapability
 import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetOperations
+import FleetOperator
 import FleetStore
 import FleetWeb
 import Foundation
@@ -10,6 +12,7 @@ import Hummingbird
 import Logging
 import PostgresClient
 import ServiceLifecycle
+import WorkflowsCapability
 
 /// `/memories` of `gaia web`. It has its own connections, so searches cannot delay jobs and leases.
 final class MemoryAPI: WebPart {

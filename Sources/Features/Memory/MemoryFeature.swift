@@ -2,7 +2,7 @@ import APISubsystem
 import ArgumentParser
 import CoreMetrics
 import FleetConfiguration
-import FleetDispatcher
+import FleetDuties
 import FleetHost
 import FleetMCP
 import FleetModel

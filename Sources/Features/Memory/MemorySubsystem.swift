@@ -1,7 +1,10 @@
 import APISubsystem
+import BacklogCapability
 import FleetModel
+import FleetOperator
 import FleetWeb
 import Metrics
+import WorkflowsCapability
 
 /// # MemorySubsystem
 ///

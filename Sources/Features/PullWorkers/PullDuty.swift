@@ -1,6 +1,6 @@
 import AMQPClient
 import FleetBroker
-import FleetDispatcher
+import FleetDuties
 import FleetModel
 import FleetStore
 import FleetWorker

@@ -1,3 +1,4 @@
+import AllCapabilities
 import FleetConfiguration
 import FleetHost
 import FleetModel

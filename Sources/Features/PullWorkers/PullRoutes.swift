@@ -1,3 +1,4 @@
+import BacklogCapability
 import FleetModel
 import FleetStore
 import FleetWeb

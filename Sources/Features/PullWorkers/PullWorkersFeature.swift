@@ -1,5 +1,5 @@
 import FleetConfiguration
-import FleetDispatcher
+import FleetDuties
 import FleetHost
 import FleetModel
 import FleetPages

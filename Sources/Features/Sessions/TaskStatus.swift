@@ -1,6 +1,7 @@
-import FleetDispatcher
+import FleetDuties
 import FleetHost
 import FleetModel
+import FleetOperator
 import FleetStatus
 import FleetStore
 import PostgresClient
@@ -18,7 +19,7 @@ extension Fault {
 package struct StuckTasks: Sendable, Equatable {
     /// Such as "no session has the capabilities gpu".
     package let reason: String
-    /// Up to ``FleetOverview/countMax``.
+    /// Up to `FleetStore.countMax`.
     package let count: Int
     /// How long the oldest has waited.
     package let oldest: Duration
@@ -27,7 +28,7 @@ package struct StuckTasks: Sendable, Equatable {
 extension FleetStore {
     /// The 20 reasons with the most tasks. None while the tasks are paused.
     package func stuckTasks() async throws -> [StuckTasks] {
-        try await pool.execute(SQL.tasksStuck(countMax: FleetOverview.countMax))
+        try await pool.execute(SQL.tasksStuck(countMax: FleetStore.countMax))
     }
 }
 

@@ -1,8 +1,10 @@
 import FleetModel
+import FleetOperator
 import FleetStore
 import Logging
 import PostgresClient
 import Synchronization
+import WorkflowsCapability
 
 /// Does for each ``Pipeline`` what its application and an operator would: enqueues it, sends its signals, cancels its run, and
 /// resolves its indeterminate steps from the target's log.

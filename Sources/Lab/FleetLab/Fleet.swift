@@ -4,6 +4,7 @@ import FleetCommands
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperator
 import FleetStack
 import FleetStore
 import Foundation

@@ -7,6 +7,7 @@ import FleetDoctor
 import FleetHost
 import FleetLab
 import FleetModel
+import FleetOperator
 import FleetStack
 import FleetStore
 import FleetWeb

@@ -2,7 +2,6 @@ import ArgumentParser
 import FleetBroker
 import FleetCommands
 import FleetConfiguration
-import FleetDispatcher
 import FleetHost
 import FleetLab
 import FleetModel

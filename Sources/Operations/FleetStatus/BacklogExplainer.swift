@@ -1,4 +1,6 @@
+import BacklogCapability
 import FleetModel
+import FleetOperator
 import FleetStore
 
 /// What a job in the backlog waits for.

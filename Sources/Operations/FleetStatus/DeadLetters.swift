@@ -1,6 +1,7 @@
 import AMQPClient
 import FleetBroker
 import FleetModel
+import FleetOperator
 import FleetStore
 
 /// The first dead-lettered and unroutable messages. They stay unacknowledged until the broker's session ends. Then those that were

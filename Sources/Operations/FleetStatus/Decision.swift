@@ -1,5 +1,7 @@
 import FleetModel
+import FleetOperator
 import FleetStore
+import StepsCapability
 
 /// Something that goes on only when a person decides. The pages show it with a button for each choice.
 package struct Decision: Sendable, Equatable {
@@ -64,7 +66,7 @@ extension Rules {
         }
         let (upstream, blocked) = (failed.filter { !$0.blocksGroup }, ledger.overview.blockedJobs)
         // Otherwise all blocked jobs wait for the decisions above.
-        if !upstream.isEmpty || blocked > 0 && (all.isEmpty || blocked >= FleetOverview.countMax) {
+        if !upstream.isEmpty || blocked > 0 && (all.isEmpty || blocked >= FleetStore.countMax) {
             report(blockingJobs: upstream, blocked: blocked)
         }
     }

@@ -1,5 +1,7 @@
+import BacklogCapability
 import FleetBroker
 import FleetModel
+import FleetOperator
 import FleetStore
 
 /// The tables and alarms that `gaia top` and the pages show.

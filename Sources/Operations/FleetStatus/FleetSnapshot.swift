@@ -1,5 +1,7 @@
+import BacklogCapability
 import FleetBroker
 import FleetModel
+import FleetOperator
 import FleetStore
 
 /// A snapshot of the ledger.

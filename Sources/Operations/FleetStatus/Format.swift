@@ -28,9 +28,9 @@ package enum Format {
 
     package static func steps(_ number: Int) -> String { number == 1 ? "1 step" : "\(count(number)) steps" }
 
-    /// A count that stops at ``FleetOverview/countMax``.
+    /// A count that stops at `FleetStore.countMax`.
     package static func capped(_ number: Int) -> String {
-        number >= FleetOverview.countMax ? count(FleetOverview.countMax) + "+" : count(number)
+        number >= FleetStore.countMax ? count(FleetStore.countMax) + "+" : count(number)
     }
 
     package static func weight(_ weight: Double) -> String { Int(exactly: weight).map { "\($0)" } ?? "\(weight)" }

@@ -1,3 +1,4 @@
+import FleetOperator
 import FleetStore
 
 /// The recent rates and latencies of a subsystem.

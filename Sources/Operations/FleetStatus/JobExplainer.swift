@@ -1,6 +1,8 @@
 import FleetBroker
 import FleetModel
+import FleetOperator
 import FleetStore
+import WorkflowsCapability
 
 /// The state of a job and the reason for it.
 package struct JobExplanation: Codable, Sendable {

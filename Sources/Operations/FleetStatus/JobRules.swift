@@ -1,6 +1,7 @@
 import FleetBroker
 import FleetModel
 import FleetStore
+import SchedulesCapability
 
 /// The rules for schedules, failures and jobs that wait.
 extension Rules {

@@ -1,5 +1,7 @@
 import FleetModel
 import FleetStore
+import StepsCapability
+import WorkflowsCapability
 
 /// The jobs that a job waits for and the jobs that wait for it, as the lines of two trees. Its size is bounded: many jobs with
 /// the same type and state share a line, and only some branches are followed.

@@ -1,5 +1,6 @@
 import FleetBroker
 import FleetModel
+import FleetOperator
 import FleetStore
 
 /// The rules that decide whether dispatchers and workers run and consume their queues.

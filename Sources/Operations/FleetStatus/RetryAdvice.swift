@@ -1,4 +1,5 @@
 import FleetModel
+import FleetOperator
 import FleetStore
 
 /// Decides what to suggest for a job that has not succeeded. Each command that it names works now, and undoes no decision unasked.

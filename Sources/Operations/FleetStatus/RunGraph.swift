@@ -1,5 +1,6 @@
 import FleetModel
 import FleetStore
+import WorkflowsCapability
 
 /// The jobs of a run, with an edge to each job from those that it waits for, and from the one that enqueued or called it.
 ///

@@ -1,5 +1,6 @@
 import FleetModel
 import FleetStore
+import WorkflowsCapability
 
 /// The jobs of a run as one tree. Each job appears once, under the last job that it waits for, or that enqueued or called it.
 ///

@@ -1,5 +1,7 @@
 import AMQPClient
+import AllCapabilities
 import FleetModel
+import FleetOperator
 import FleetStore
 
 /// What a feature adds to `gaia status`, `gaia top`, `gaia doctor`, `gaia job explain` and the pages that show the same.

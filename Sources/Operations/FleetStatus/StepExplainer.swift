@@ -1,5 +1,7 @@
 import FleetModel
+import FleetOperator
 import FleetStore
+import StepsCapability
 
 /// What a job with steps waits for.
 extension JobExplainer {

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetOperator
 import FleetStore
 
 /// Why a job with steps waits for an operator, and the decisions that fit. `gaia job explain`, the alarms and the job's page all ask

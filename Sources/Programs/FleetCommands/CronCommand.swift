@@ -4,6 +4,7 @@ import FleetHost
 import FleetModel
 import FleetOperations
 import FleetStore
+import SchedulesCapability
 
 /// `gaia cron`
 struct CronCommand: AsyncParsableCommand {

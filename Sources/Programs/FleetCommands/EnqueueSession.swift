@@ -2,6 +2,7 @@ import AMQPClient
 import FleetBroker
 import FleetConfiguration
 import FleetDispatcher
+import FleetDuties
 import FleetHost
 import FleetModel
 import FleetOperations
@@ -91,7 +92,7 @@ struct EnqueueSession: JobSender {
             limit: min(timeout, configuration.shared.startWait), logger: configuration.logger)
         let left = max(deadline - .now, .milliseconds(1))
         let enqueuer = Enqueuer(
-            ledger: ProducerLedger(configuration), publisher: nil,
+            ledger: ProducerLedger(configuration), schedules: nil, publisher: nil,
             payloadBytesMax: configuration.shared.payloadBytesMax,
             check: configuration.features.jobCheck, patience: timeout, uncheckedAfter: timeout / 2)
         return EnqueueSession(

@@ -3,6 +3,7 @@ import FleetConfiguration
 import FleetHost
 import FleetModel
 import FleetOperations
+import FleetOperator
 import FleetWeb
 
 /// `gaia forget`

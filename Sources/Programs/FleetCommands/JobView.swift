@@ -1,7 +1,9 @@
 import FleetHost
 import FleetModel
+import FleetOperator
 import FleetStatus
 import FleetStore
+import StepsCapability
 
 /// A job's record as plain text. `--json` prints the record itself.
 package struct JobView {

@@ -2,6 +2,7 @@ import ArgumentParser
 import FleetHost
 import FleetModel
 import FleetOperations
+import FleetOperator
 import FleetStore
 
 extension JobCommand {

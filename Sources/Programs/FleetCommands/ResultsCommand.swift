@@ -33,8 +33,8 @@ struct ResultsCommand: AsyncParsableCommand {
             try format.printTable(head, groups, empty: "no results wait") {
                 [$0.replyTo ?? FleetBroker.resultsExchange, $0.type, "\($0.repeating)", "\($0.givenUp)", $0.since]
             }
-            if !format.json, groups.reduce(0, { $0 + $1.repeating + $1.givenUp }) >= FleetOverview.countMax {
-                Terminal.error("gaia: only \(Terminal.grouped(FleetOverview.countMax)) results were counted")
+            if !format.json, groups.reduce(0, { $0 + $1.repeating + $1.givenUp }) >= FleetStore.countMax {
+                Terminal.error("gaia: only \(Terminal.grouped(FleetStore.countMax)) results were counted")
             }
         }
     }

@@ -5,6 +5,7 @@ import FleetDoctor
 import FleetHost
 import FleetModel
 import FleetObservability
+import FleetOperator
 import FleetPages
 import FleetStore
 import FleetWeb

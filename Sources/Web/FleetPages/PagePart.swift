@@ -1,4 +1,5 @@
 import FleetModel
+import FleetOperator
 import FleetStatus
 import FleetStore
 import FleetWeb

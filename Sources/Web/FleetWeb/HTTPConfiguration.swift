@@ -1,5 +1,6 @@
 import AMQPClient
-import FleetDispatcher
+import AllCapabilities
+import FleetDuties
 import FleetModel
 import FleetStore
 import FoundationEssentials

@@ -70,7 +70,7 @@ package final class HTTPService: Service {
             configuration: configuration, settings: settings, store: store,
             reservedStore: reservedStore, authenticator: authenticator, publisher: publisher,
             enqueuer: Enqueuer(
-                ledger: store, publisher: publisher, payloadBytesMax: configuration.payloadBytesMax,
+                ledger: store, schedules: store, publisher: publisher, payloadBytesMax: configuration.payloadBytesMax,
                 check: configuration.jobCheck, patience: configuration.backendTimeout),
             unfinished: UnfinishedJobs(store: store, perToken: configuration.unfinishedJobsMax, logger: logger),
             metrics: metrics, logger: logger

@@ -60,15 +60,10 @@ extension LayerTests {
 
     @Test("Clients and workers use nothing that macOS 15 lacks")
     func macOS() throws {
-        var needed: Set<String> = []
-        var waiting = ["GAIAFleetJobs", "GAIAFleetTesting", "GAIAFleetClient", "GAIAFleet", "GAIAFleetMonitoring"]
-        while let name = waiting.popLast() {
-            guard let target = targets[name], needed.insert(name).inserted else { continue }
-            waiting += target.imports
-        }
+        let needed = needed(by: ["GAIAFleetJobs", "GAIAFleetTesting", "GAIAFleetClient", "GAIAFleet", "GAIAFleetMonitoring"])
         #expect(needed.isSuperset(of: ["FleetWorker", "PostgresClient", "CPlatform"]))
         #expect(needed.isDisjoint(with: ["CLinux", "CFiles", "CProfiler"]))
-        let folders = targets.filter { needed.contains($0.key) }.map { "Sources/\($0.value.group)/\($0.key)" }
+        let folders = targets.filter { needed.contains($0.key) }.map { "Sources/\($0.value.group)/\($0.value.folder)" }
         // Users copy the examples.
         for folder in folders + ["docs/examples"] {
             let files = try FileManager.default.subpathsOfDirectory(atPath: "\(packageRoot)/\(folder)")

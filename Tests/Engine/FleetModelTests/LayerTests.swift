@@ -6,7 +6,7 @@ import Testing
 @Suite("Layers")
 struct LayerTests {
     struct Target {
-        let group: String
+        let group, folder: String
         var imports: Set<String> = []
     }
 
@@ -18,9 +18,10 @@ struct LayerTests {
         for path in try FileManager.default.subpathsOfDirectory(atPath: root) {
             let parts = path.split(separator: "/").map { String($0) }
             guard parts.count > 2 else { continue }
-            let name = parts[0] == "Features" && parts[1] != "AllFeatures" ? "\(parts[1])Feature" : parts[1]
+            let suffix = ["Features": "Feature", "Capabilities": "Capability"][parts[0]] ?? ""
+            let name = parts[1] == "All\(parts[0])" ? parts[1] : parts[1] + suffix
             let imports = path.hasSuffix(".swift") ? try Self.imports(of: "\(root)/\(path)") : []
-            targets[name, default: Target(group: parts[0])].imports.formUnion(imports)
+            targets[name, default: Target(group: parts[0], folder: parts[1])].imports.formUnion(imports)
         }
     }
 
@@ -44,6 +45,39 @@ struct LayerTests {
                 #expect(allowed.contains(group), "\(target.group)/\(name) must not import \(group)/\(module)")
             }
         }
+    }
+
+    /// These targets, and all of ours that they need.
+    func needed(by names: [String]) -> Set<String> {
+        var (needed, waiting) = (Set<String>(), names)
+        while let name = waiting.popLast() {
+            guard let target = targets[name], needed.insert(name).inserted else { continue }
+            waiting += target.imports
+        }
+        return needed
+    }
+
+    @Test("A capability imports only the capabilities before it")
+    func capabilities() throws {
+        let order = ["Backlog", "Workflows", "Steps", "Schedules", "Retention"].map { "\($0)Capability" } + ["AllCapabilities"]
+        #expect(Set(order) == Set(targets.filter { $0.value.group == "Capabilities" }.keys))
+        for (index, name) in order.enumerated() {
+            let later = try #require(targets[name]).imports.intersection(order[index...])
+            #expect(later.isEmpty, "\(name) must not import \(later.sorted())")
+        }
+    }
+
+    @Test("The dispatcher needs no worker")
+    func dispatcher() {
+        let needed = needed(by: ["FleetDispatcher"])
+        #expect(needed.contains("FleetDuties") && !needed.contains("FleetWorker"))
+    }
+
+    @Test("The modules that users import need neither the operator's code nor the dispatcher")
+    func usersModules() {
+        let needed = needed(by: Array(targets.filter { $0.value.group == "API" }.keys))
+        #expect(needed.isSuperset(of: ["FleetWorker", "AllCapabilities"]))
+        #expect(needed.intersection(["FleetOperator", "FleetDispatcher"]) == [])
     }
 
     /// What job types, handlers and their tests are made of.

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetOperator
 import FleetStore
 
 /// The settlement of an attempt, as input for `SQL.complete`.

@@ -28,7 +28,7 @@ struct FleetOverviewTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.pool.script(
                 """
-                select fixture.add_scheduled_row('k-' || n, 'retry') from generate_series(1, \(FleetOverview.countMax + 2_000)) n
+                select fixture.add_scheduled_row('k-' || n, 'retry') from generate_series(1, \(FleetStore.countMax + 2_000)) n
                 """)
             let overview = try await ledger.store.overview()
             #expect((overview.scheduledJobs, overview.overdue) == (10_000, 10_000))

@@ -24,7 +24,7 @@ struct MigrationTests {
     func together() async throws {
         let schemas = [.engine, Self.toy()]
         try await Ledger.with(migrated: false) { ledger in
-            #expect(try await ledger.store.schemaStatus() == .empty)
+            #expect(try await ledger.store.schemaStatus([.engine]) == .empty)
             let taken = try await withThrowingTaskGroup(of: [String].self) { group in
                 for _ in 0..<8 { group.addTask { try await ledger.store.migrate(schemas) } }
                 return try await group.reduce(into: [[String]]()) { $0.append($1) }
@@ -42,7 +42,7 @@ struct MigrationTests {
             let broken = Self.toy("select 1 / 0;")
             let error = await #expect(throws: PostgresError.self) { try await ledger.store.migrate([.engine, broken]) }
             #expect(error?.sqlState == "22012")
-            #expect(try await ledger.store.schemaStatus() == .empty)
+            #expect(try await ledger.store.schemaStatus([.engine]) == .empty)
             #expect(try await Self.number("select count(*) from pg_tables where schemaname = 'gaia'", ledger) == 0)
             #expect(try await ledger.store.migrate([.engine]) == ["engine"])
             await #expect(throws: PostgresError.self) { try await ledger.store.migrate([.engine, broken]) }
@@ -111,7 +111,7 @@ struct MigrationTests {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             try await ledger.pool.script("update gaia.migration set functions_hash = 0")
             #expect(try await ledger.store.migrate([.engine]) == ["engine"])
-            #expect(try await ledger.store.schemaStatus() == .current)
+            #expect(try await ledger.store.schemaStatus([.engine]) == .current)
         }
     }
 

@@ -1,6 +1,7 @@
 import FleetModel
 import FleetStore
 import PostgresClient
+import SchedulesCapability
 import Testing
 
 @Suite("The ticks that are too old to create a job")

@@ -35,12 +35,13 @@ struct RunRepairTests {
             }
             #expect(try await ledger.keysIn("cancelled") == ["decided", "late"])
             #expect(try await ledger.store.run(named: "r")?.summary.counts == ["queued": 2, "cancelled": 1])
-            #expect(try await ledger.store.sweepCancelledRun(term: term))
+            #expect(try await ledger.store.sweepRetriedRun(term: term))
             #expect(try await ledger.keysIn("queued") == ["early", "late"])
             #expect(try await ledger.store.run(named: "r")?.summary.cancellation == nil)
 
             #expect(try await ledger.store.cancelRun("r", reason: "again").cancelled == 2)
             try await ledger.store.sweepCancelledRun(term: term)
+            try await ledger.store.sweepRetriedRun(term: term)
             #expect(try await ledger.keysIn("queued").isEmpty)
         }
     }

@@ -1,3 +1,4 @@
+import FleetOperator
 import Testing
 
 @testable import FleetStore

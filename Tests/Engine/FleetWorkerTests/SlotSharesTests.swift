@@ -1,4 +1,5 @@
 import AMQPClient
+import AllCapabilities
 import FleetModel
 import FleetWorker
 import PostgresClient

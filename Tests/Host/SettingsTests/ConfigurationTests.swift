@@ -4,6 +4,7 @@ import BrowserSubsystem
 import FileSubsystem
 import FleetConfiguration
 import FleetDispatcher
+import FleetDuties
 import FleetHost
 import FleetModel
 import FleetWeb

@@ -1,4 +1,7 @@
+import BacklogCapability
 import FleetModel
+import FleetOperator
+import StepsCapability
 import Testing
 
 @testable import FleetStatus
@@ -106,14 +109,14 @@ struct AlarmTests {
         let seen = snapshot(
             ledger([worker()]) { overview in
                 overview.leader = nil
-                (overview.overdue, overview.overdueSeconds) = (FleetOverview.countMax, 75)
+                (overview.overdue, overview.overdueSeconds) = (FleetStore.countMax, 75)
             })
         let overdue = "10,000+ jobs are overdue, the first by 75 s."
         #expect(alarms(seen).count == 1, "a dispatcher fixes both")
         expect(
             alarms(seen), .bad, "There is no leader: retries and scheduled jobs are stuck. \(overdue)",
             "gaia dispatcher")
-        let led = snapshot(ledger([worker()]) { ($0.overdue, $0.overdueSeconds) = (FleetOverview.countMax, 75) })
+        let led = snapshot(ledger([worker()]) { ($0.overdue, $0.overdueSeconds) = (FleetStore.countMax, 75) })
         expect(alarms(led), .bad, overdue, "gaia doctor")
     }
 

@@ -1,3 +1,4 @@
+import FleetOperator
 import FleetStore
 import Testing
 

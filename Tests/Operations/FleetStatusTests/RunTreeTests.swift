@@ -1,6 +1,7 @@
 import FleetModel
 import FleetStatus
 import Testing
+import WorkflowsCapability
 
 @testable import FleetStore
 

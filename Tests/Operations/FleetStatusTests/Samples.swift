@@ -1,4 +1,5 @@
 import FleetModel
+import FleetOperator
 
 @testable import FleetStatus
 @testable import FleetStore

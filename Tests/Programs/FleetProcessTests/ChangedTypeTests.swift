@@ -68,7 +68,7 @@ struct ChangedTypeTests {
             try await send(count: 1, key: "k", to: fleet)
             let error = await #expect(throws: UnfitType.self) { try await start(Careless.definition, in: fleet) }
             #expect(error?.description.contains("'isGift' is new and required") == true)
-            #expect(try await fleet.store.schemaHistory(of: [First.type])[First.type.name]?.count == 1)
+            #expect(try await fleet.store.schemaHistory(of: [First.type.name])[First.type.name]?.count == 1)
 
             try await fleet.addWorker([Careful.definition])
             let result = try await fleet.mailbox.result(of: "k")
@@ -124,7 +124,7 @@ struct ChangedTypeTests {
             for definition in [Careless.definition, First.definition, Careless.definition] {
                 try await fleet.addWorker([definition]).stop()
             }
-            let history = try await fleet.store.schemaHistory(of: [First.type])[First.type.name]
+            let history = try await fleet.store.schemaHistory(of: [First.type.name])[First.type.name]
             #expect(history == [Careless.definition, First.definition].map { JobTypeRecord($0).schema })
             #expect(try await fleet.store.forget(type: First.type.name))
             try await fleet.addWorker([First.definition]).stop()

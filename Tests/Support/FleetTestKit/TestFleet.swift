@@ -118,7 +118,7 @@ package final class TestFleet: Sendable {
         let number = members.withLock { $0.count + 1 }
         var configuration = DispatcherConfiguration(
             amqp: place.amqp, database: place.database, name: "dispatcher-\(number)", subsystems: subsystems)
-        configuration.duties = Needs.current.duties
+        configuration.duties = { [added = Needs.current.duties] in try OperatorDuties.all($0) + added($0) }
         // Five duties query the ledger at this interval. A shorter one would cost more processor time than most tests themselves.
         configuration.poll = .milliseconds(100)
         // A worker whose liveness connection breaks must take its lock again in this time.

@@ -1,3 +1,4 @@
+import AllCapabilities
 import AllFeatures
 import ArgumentParser
 import FleetCommands

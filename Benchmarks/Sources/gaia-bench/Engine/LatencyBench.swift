@@ -3,6 +3,7 @@ import ArgumentParser
 import FleetHost
 import FleetLab
 import FleetModel
+import FleetOperator
 import FleetStore
 import Foundation
 

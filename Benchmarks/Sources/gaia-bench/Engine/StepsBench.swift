@@ -4,6 +4,7 @@ import FleetBroker
 import FleetHost
 import FleetLab
 import FleetModel
+import FleetOperator
 import FleetStack
 import FleetStore
 import FleetWeb

@@ -2,6 +2,7 @@ import ArgumentParser
 import FleetHost
 import FleetLab
 import FleetModel
+import FleetOperator
 import FleetStore
 
 struct WorkflowBench: Benchmark {

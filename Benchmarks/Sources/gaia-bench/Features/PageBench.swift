@@ -4,6 +4,7 @@ import DevTools
 import FleetHost
 import FleetLab
 import FleetModel
+import FleetOperator
 import FleetStore
 import LabTestKit
 

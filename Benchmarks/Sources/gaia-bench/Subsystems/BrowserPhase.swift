@@ -5,6 +5,7 @@ import FleetConfiguration
 import FleetHost
 import FleetLab
 import FleetModel
+import FleetOperator
 import FleetStack
 import FleetStore
 import Foundation

@@ -25,7 +25,7 @@ package struct ClaimRequest: Sendable {
     package let isRepeatable: Bool
     /// The time in its message, in milliseconds since 1970.
     package let publishedAt: Int64?
-    /// The delay in its message. Only ``FleetStore/store(_:by:)`` applies it, and the job's expiry.
+    /// The delay in its message. Only the backlog applies it, and the job's expiry.
     package let delay: Duration?
     /// Whether the job has come from the ledger. It only saves a statement: the answer is the same if it is wrong.
     var isStored: Bool

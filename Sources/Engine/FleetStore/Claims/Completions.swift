@@ -54,7 +54,7 @@ package struct Completion: Sendable {
         settlement.errorDocument(attempt: attempt, worker: workerName ?? worker)
     }
 
-    /// Makes a success count only if the ledger is still on the server that has stored the attempt's jobs: see ``EnqueuedJobs``.
+    /// Makes a success count only if the ledger is still on the server that has stored the attempt's jobs: see `EnqueuedJobs`.
     /// Otherwise the job runs again, or waits for an operator. The same holds for an attempt that has undone a cancelled job.
     ///
     /// - Parameter server: nil if the attempt has enqueued no jobs.

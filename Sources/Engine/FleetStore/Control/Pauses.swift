@@ -64,11 +64,4 @@ extension FleetStore {
         let searched = try await pool.execute(SQL.pauseSearched(subsystems: subsystems, searchTime: Pauses.searchTime))
         return Pauses(scopes, searched: Set(searched))
     }
-
-    /// Ends jobs that are paused or not due although they were cancelled.
-    ///
-    /// - Returns: how many.
-    package func cancelWaiting(term: Int64, atMost limit: Int) async throws -> Int {
-        try await pool.execute(SQL.cancelWaiting(searchTime: Pauses.searchTime, term: term, atMost: limit))
-    }
 }

@@ -6,6 +6,8 @@ package struct DatabaseSession: Sendable, Equatable, CustomStringConvertible {
     let processID: Int
     let application: String
 
+    package init(processID: Int, application: String) { (self.processID, self.application) = (processID, application) }
+
     package var description: String {
         "the database session \(processID)\(application.isEmpty ? "" : " (\(application))")"
     }

@@ -14,7 +14,7 @@ extension FleetStore {
     /// - Parameter limit: how long to wait for a database that does not answer. Errors that waiting cannot fix, such as a wrong
     ///   password, are thrown at once.
     package func awaitReady(
-        _ configuration: PostgresConfiguration, schemas: [Schema] = [.engine], limit: Duration, logger: Logger
+        _ configuration: PostgresConfiguration, schemas: [Schema], limit: Duration, logger: Logger
     ) async throws {
         do {
             try await RetryLoop(initial: .milliseconds(200), limit: limit)(

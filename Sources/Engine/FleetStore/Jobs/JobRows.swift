@@ -4,13 +4,13 @@ import FleetModel
 import PostgresClient
 
 /// A row that names a job.
-protocol JobRow {
+package protocol JobRow {
     var subsystem: String { get }
     var key: String { get }
 }
 
 extension JobRow {
-    var identity: JobIdentity { JobIdentity(subsystem: subsystem, key: key) }
+    package var identity: JobIdentity { JobIdentity(subsystem: subsystem, key: key) }
 }
 
 extension SQL.ClaimNewRow: JobRow {}
@@ -18,8 +18,6 @@ extension SQL.ClaimRow: JobRow {}
 extension SQL.ReadBackRow: JobRow {}
 extension SQL.DueRow: JobRow {}
 extension SQL.NormaliseRow: JobRow {}
-extension SQL.StoreJobsRow: JobRow {}
-extension SQL.TakenJobsRow: JobRow {}
 extension SQL.JobsEndedRow: JobRow {}
 
 /// A row with the result of its job. The columns are null if the statement has found no job.

@@ -167,7 +167,7 @@ extension FleetStore {
     }
 
     /// - Throws: ``NotReady`` if this program is too old for the database, or does not know the version of one of these schemas.
-    package func schemaStatus(_ schemas: [Schema] = [.engine]) async throws -> SchemaStatus {
+    package func schemaStatus(_ schemas: [Schema]) async throws -> SchemaStatus {
         guard try await hasHistory() else { return .empty }
         let history = try SchemaHistory(await pool.execute(SQL.migrationHistory()))
         try history.refuseNewer(besides: schemas)

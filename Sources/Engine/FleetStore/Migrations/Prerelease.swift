@@ -25,8 +25,8 @@ package struct Prerelease: Sendable {
     func adopt(_ history: SchemaHistory, in session: PostgresSession, progress: (String) -> Void) async throws -> Bool {
         do {
             try await session.script(check)
-            guard history.isUnchecked(Schema.engine.name),
-                history.functionsHash(of: Schema.engine.name) == engineFunctionsHash
+            guard history.isUnchecked(Schema.engineName),
+                history.functionsHash(of: Schema.engineName) == engineFunctionsHash
             else { return false }
             progress("converting the tables of a development build")
             try await session.script(SQL.migrationLockTables)

@@ -305,4 +305,11 @@ extension FleetStore {
             expiresInDelay: requests.map(\.expiresInDelay), headers: requests.map { JobHeaders.text($0.job.headers) },
             isPublished: requests.map { isPublishing && $0.isForQueue })
     }
+
+    /// Removes these jobs from the backlog if they have ended and no worker has taken them, so that their groups go on.
+    package func settleEnded(_ jobs: [JobIdentity], term: Int64) async throws {
+        for (subsystem, jobs) in Dictionary(grouping: jobs, by: \.subsystem) {
+            try await pool.execute(SQL.settleEnded(subsystem: subsystem, keys: jobs.keys, term: term))
+        }
+    }
 }

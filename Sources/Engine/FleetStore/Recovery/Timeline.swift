@@ -15,6 +15,10 @@ package struct TimelineChange: Sendable, Equatable {
     /// The last time at which the ledger was certainly complete, and when the leader noticed the change. Both in RFC 3339.
     package let lostSince, noticedAt: String
 
+    package init(cause: Cause, lostSince: String, noticedAt: String) {
+        (self.cause, self.lostSince, self.noticedAt) = (cause, lostSince, noticedAt)
+    }
+
     package var text: String {
         let (what, unless) =
             switch cause {
@@ -49,7 +53,7 @@ extension FleetStore {
         return rows.first { $0.until == nil }.map { JobOrigin(storedAt: nanoseconds($0.since), lost: lost) }
     }
 
-    /// A statement that fails its transaction unless the ledger is on each of these servers: see ``EnqueuedJobs``.
+    /// A statement that fails its transaction unless the ledger is on each of these servers: see `EnqueuedJobs`.
     package static func requiring(servers: [String]) -> PostgresQuery<String> {
         SQL.requireServer(servers: Set(servers).sorted())
     }

@@ -32,27 +32,6 @@ package struct JobTypeRecord: Sendable, Equatable {
     }
 }
 
-/// Workers that run the same release, with the same types and schemas.
-package struct ReleaseRecord: Codable, Sendable, Equatable {
-    /// Their setting `worker.release`.
-    package let release: String?
-    /// See ``WorkerRecord/version``.
-    package let version: String
-    /// Their names.
-    package let workers: [String]
-    /// The types that they have handlers for. Empty if their version does not report them.
-    package let types: [String]
-}
-
-/// Why a subsystem cannot be removed: something still needs it.
-package enum SubsystemNeed: Sendable, Equatable {
-    case worker(String)
-    case schedule(String)
-    case job(String)
-    /// Only this `gaia web`, which moves the jobs from the queue to the backlog.
-    case intake(String)
-}
-
 extension FleetStore {
     /// The most subsystems and types to read.
     package static let typesMax = 10_000
@@ -92,11 +71,6 @@ extension FleetStore {
         try await pool.execute(SQL.jobTypes(limit: Self.typesMax)).map { try JobTypeRecord($0) }
     }
 
-    /// The releases of the workers that hold a lease, the oldest first. Remote workers count only if they name one, or their types.
-    package func releases() async throws -> [ReleaseRecord] {
-        try await pool.execute(SQL.statusReleases(atMost: Self.workersMax))
-    }
-
     /// The handlers of a type that differ from a worker's own, by their schema or their release.
     ///
     /// - Parameter own: nil if the worker has no handler for the type.
@@ -111,24 +85,26 @@ extension FleetStore {
     }
 
     /// The schemas that workers have had for each of these types, by its name. The latest comes first.
-    package func schemaHistory(of types: [JobType]) async throws -> [String: [String]] {
-        let rows = try await pool.execute(SQL.schemaHistory(types: types.map { $0.name }))
+    package func schemaHistory(of types: [String]) async throws -> [String: [String]] {
+        let rows = try await pool.execute(SQL.schemaHistory(types: types))
         return Dictionary(grouping: rows) { $0.name }.mapValues { rows in rows.map { $0.schema } }
     }
 
-    /// Something that still needs a subsystem, or nil.
-    package func need(ofSubsystem name: String) async throws -> SubsystemNeed? {
-        let row = try await pool.execute(SQL.needsSubsystem(subsystem: name))
-        if let worker = row.worker { return .worker(worker) }
-        if let schedule = row.schedule { return .schedule(schedule) }
-        if let job = row.job { return .job(job) }
-        return row.intake.map { .intake($0) }
+    /// Whether a type has an open job, a schedule or a live worker. This can read all jobs, so do not ask often.
+    package func isInUse(_ type: JobType) async throws -> Bool {
+        try await pool.execute(SQL.typeIsInUse(type: type.name))
     }
 
-    /// Removes a type, or a subsystem with its types. If a worker still has them, they are known again when it restarts.
+    /// Where a stored job comes from, as seen by a worker that cannot decode it.
     ///
-    /// - Returns: false if there was nothing with this name.
-    package func forget(type name: String) async throws -> Bool {
-        try await pool.execute(SQL.forgetTypes(name: name)) > 0
+    /// - Parameter payloads: the spellings of its payload.
+    /// - Returns: whether other code can have accepted the job, and whether it was delayed and a worker that started earlier still runs.
+    package func origin(
+        ofJob key: String, of type: JobType, payloads: [String], seenBy owner: WorkerEpoch
+    ) async throws -> (isEarlier: Bool, hasOlderWorker: Bool) {
+        let query = SQL.jobOrigin(
+            worker: owner.worker, subsystem: type.subsystem, type: type.name, key: key, payloads: payloads)
+        guard let row = try await pool.execute(query) else { return (false, false) }
+        return (row.isEarlier, row.hasOlderWorker)
     }
 }

@@ -18,10 +18,6 @@ package struct SubsystemRecord: Sendable, Equatable {
 extension SubsystemMode: PostgresText {}
 
 extension FleetStore {
-    package static let weights = 0.01...1_000.0
-    /// The most subjects of a subsystem with another weight than 1.
-    package static let weightsMax = 10_000
-
     package func subsystemRecords() async throws -> [SubsystemRecord] {
         try await pool.execute(SQL.subsystemRecords(limit: Self.typesMax))
     }
@@ -45,33 +41,8 @@ extension FleetStore {
         try await pool.execute(SQL.subsystemSetMode(subsystem: subsystem, mode: mode.rawValue))
     }
 
-    /// The name of a schedule of the subsystem whose jobs need the mode `fair`, or nil.
-    package func scheduleThatNeedsFair(in subsystem: String) async throws -> String? {
-        try await pool.execute(SQL.subsystemFairSchedule(subsystem: subsystem))
+    /// The subsystems whose queues were declared.
+    package func knownSubsystems() async throws -> [String] {
+        try await pool.execute(SQL.knownSubsystems())
     }
-
-    /// - Parameter subject: empty for the jobs without a subject.
-    /// - Returns: false if the subsystem has ``weightsMax`` other weights. Then nothing has changed.
-    @discardableResult
-    package func setWeight(_ weight: Double, of subject: String, in subsystem: String) async throws -> Bool {
-        try await pool.execute(
-            SQL.weightSet(subject: subject, subsystem: subsystem, weight: weight, weightsMax: Int64(Self.weightsMax)))
-    }
-
-    /// The weights other than 1, sorted by subject.
-    package func weights(in subsystem: String, atMost limit: Int = weightsMax) async throws -> [SubjectWeight] {
-        try await pool.execute(SQL.weightList(subsystem: subsystem, limit: limit))
-    }
-
-    /// Lets the group of a discarded job go on without it.
-    ///
-    /// - Returns: false if the job blocks no group.
-    package func skipBlocked(_ job: JobIdentity) async throws -> Bool {
-        try await pool.execute(SQL.skipBlocked(subsystem: job.subsystem, key: job.key))
-    }
-}
-
-package struct SubjectWeight: Codable, Sendable, Equatable {
-    package let subject: String
-    package let weight: Double
 }

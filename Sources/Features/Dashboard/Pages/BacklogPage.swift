@@ -1,6 +1,8 @@
+import BacklogCapability
 import FleetHost
 import FleetModel
 import FleetOperations
+import FleetOperator
 import FleetPages
 import FleetStatus
 import FleetStore

@@ -2,9 +2,11 @@ import Digests
 import FleetHost
 import FleetModel
 import FleetOperations
+import FleetOperator
 import FleetPages
 import FleetStatus
 import FleetStore
+import SchedulesCapability
 
 /// The forms that enqueue a job or a copy of one, and that add or edit a schedule.
 extension DashboardPages {

@@ -1,10 +1,12 @@
 import FleetHost
 import FleetModel
 import FleetOperations
+import FleetOperator
 import FleetPages
 import FleetStatus
 import FleetStore
 import FleetWeb
+import StepsCapability
 
 extension DashboardPages {
     /// - Parameter field: the field that names the job.

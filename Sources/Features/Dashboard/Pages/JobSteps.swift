@@ -1,9 +1,11 @@
 import FleetHost
 import FleetModel
 import FleetOperations
+import FleetOperator
 import FleetPages
 import FleetStatus
 import FleetStore
+import StepsCapability
 
 extension JobRecord {
     /// Its state, or what it does in that state.

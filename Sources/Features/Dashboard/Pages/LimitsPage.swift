@@ -1,3 +1,4 @@
+import BacklogCapability
 import FleetHost
 import FleetModel
 import FleetOperations

@@ -2,6 +2,7 @@ import FleetBroker
 import FleetHost
 import FleetModel
 import FleetOperations
+import FleetOperator
 import FleetPages
 import FleetStatus
 import FleetStore

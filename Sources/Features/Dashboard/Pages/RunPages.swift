@@ -4,6 +4,7 @@ import FleetOperations
 import FleetPages
 import FleetStatus
 import FleetStore
+import WorkflowsCapability
 
 extension DashboardPages {
     /// Each refresh counts the jobs, so a page with more of them refreshes less often.

@@ -1,9 +1,11 @@
 import FleetHost
 import FleetModel
 import FleetOperations
+import FleetOperator
 import FleetPages
 import FleetStatus
 import FleetStore
+import SchedulesCapability
 
 extension DashboardPages {
     /// Fewer than in other lists, because each row has three forms and a payload.

@@ -1,4 +1,4 @@
-import FleetDispatcher
+import FleetDuties
 
 extension DutyContext {
     /// Ends the leases of instances in the service registry. The rules are in `SQL.instanceExpire`.

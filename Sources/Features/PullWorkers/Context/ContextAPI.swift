@@ -1,11 +1,12 @@
-import FleetDispatcher
 import FleetHost
 import FleetModel
 import FleetStore
 import FleetWeb
 import HTTPTypes
 import Hummingbird
+import StepsCapability
 import Synchronization
+import WorkflowsCapability
 
 /// The last part of `/v1/workers/ID/VERB`, for requests of one running job.
 package enum ContextVerb: String, Sendable, CaseIterable {

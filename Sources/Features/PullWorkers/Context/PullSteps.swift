@@ -4,6 +4,7 @@ import FleetWeb
 import HTTPTypes
 import Hummingbird
 import PostgresClient
+import StepsCapability
 
 /// The member `action` of `/v1/workers/ID/step`.
 private enum StepAction: String, CaseIterable {

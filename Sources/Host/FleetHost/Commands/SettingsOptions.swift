@@ -1,11 +1,14 @@
+import AllCapabilities
 import ArgumentParser
 import FleetConfiguration
-import FleetDispatcher
+import FleetDuties
 import FleetModel
+import FleetOperator
 import FleetStore
 import FleetWeb
 import Foundation
 import Logging
+import RetentionCapability
 
 /// The options of every command that needs settings.
 package struct SettingsOptions: ParsableArguments {
@@ -45,7 +48,8 @@ extension FleetConfiguration {
         let process = ProcessInfo.processInfo
         let name = name ?? "dispatcher-\(process.hostName)-\(process.processIdentifier)"
         var configuration = DispatcherConfiguration(
-            amqp: try amqp(name), database: try database(name), name: name, subsystems: features.subsystems)
+            amqp: try amqp(name), database: try database(name), name: name, subsystems: features.subsystems,
+            retention: try settings(Retention.self))
         configuration.schemas = features.schemas
         configuration.jobCheck = features.jobCheck
         configuration.jobCheck.add(try await features.definitions())
@@ -53,10 +57,10 @@ extension FleetConfiguration {
         let management = try management(fallback: amqp)
         configuration.duties = { context in
             let policies = management.map { Duty("policies", PolicyDuty(context, amqp: amqp, management: $0).round) }
-            return try added(context) + (policies.map { [$0] } ?? [])
+            return try OperatorDuties.all(context) + added(context) + (policies.map { [$0] } ?? [])
         }
         configuration.settings = try settings(DispatcherSettings.self)
-        configuration.shared = shared(giving: [DispatcherSettings.self])
+        configuration.shared = shared(giving: [DispatcherSettings.self, Retention.self])
         return configuration
     }
 }

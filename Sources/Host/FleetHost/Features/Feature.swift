@@ -1,7 +1,7 @@
 import AMQPClient
 import ArgumentParser
 import FleetConfiguration
-import FleetDispatcher
+import FleetDuties
 import FleetMCP
 import FleetModel
 import FleetPages

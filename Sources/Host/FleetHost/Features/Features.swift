@@ -1,15 +1,18 @@
 import AMQPClient
+import AllCapabilities
 import ArgumentParser
 import FleetBroker
 import FleetConfiguration
-import FleetDispatcher
+import FleetDuties
 import FleetModel
 import FleetObservability
+import FleetOperator
 import FleetPages
 import FleetStore
 import FleetWeb
 import FleetWorker
 import Foundation
+import RetentionCapability
 
 /// The features of a program, and which of them are turned on.
 package struct Features: Sendable {
@@ -114,7 +117,7 @@ package struct Features: Sendable {
     /// The settings of a feature that is off stay valid, so that you can turn it off without removing them.
     package var settings: [any SettingGroup.Type] {
         [
-            FeatureSettings.self, DispatcherSettings.self, HTTPSettings.self, JWTSettings.self, PageSettings.self,
+            FeatureSettings.self, DispatcherSettings.self, Retention.self, HTTPSettings.self, JWTSettings.self, PageSettings.self,
             OpenIDSettings.self,
         ]
             + builtInSettings

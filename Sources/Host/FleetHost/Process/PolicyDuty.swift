@@ -1,5 +1,5 @@
 import AMQPClient
-import FleetDispatcher
+import FleetDuties
 import FleetStatus
 import Logging
 

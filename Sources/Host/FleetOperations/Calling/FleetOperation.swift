@@ -3,6 +3,7 @@ import Digests
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperator
 import FleetPages
 import FleetStatus
 import FleetStore

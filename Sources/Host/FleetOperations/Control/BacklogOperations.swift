@@ -1,9 +1,11 @@
+import BacklogCapability
 import FleetHost
 import FleetModel
 import FleetStatus
 import FleetStore
 import FleetWeb
 import HTTPTypes
+import SchedulesCapability
 
 /// Sets where the new jobs of a subsystem wait.
 package struct SetMode: ChangingOperation {

@@ -1,11 +1,13 @@
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperator
 import FleetStore
 import FleetWeb
 import Foundation
 import HTTPTypes
 import Hummingbird
+import SchedulesCapability
 
 /// A schedule, as HTTP and commands show it.
 package struct ScheduleView: Codable, Sendable {

@@ -1,5 +1,6 @@
 import FleetBroker
 import FleetDispatcher
+import FleetDuties
 import FleetHost
 import FleetModel
 import FleetStore
@@ -165,7 +166,7 @@ extension OperationContext {
     package func writeToLedger(_ document: JobDocument) async throws -> EnqueueResult {
         try await store.refresh(settings.shared)
         let enqueuer = Enqueuer(
-            ledger: store, publisher: nil, payloadBytesMax: settings.shared.payloadBytesMax,
+            ledger: store, schedules: store, publisher: nil, payloadBytesMax: settings.shared.payloadBytesMax,
             check: settings.features.jobCheck,
             patience: .seconds(10))
         enqueuer.add(try await settings.features.definitions())

@@ -1,3 +1,4 @@
+import AllCapabilities
 import FleetConfiguration
 import FleetHost
 import FleetModel
@@ -131,7 +132,7 @@ extension FleetConfiguration {
             configuration.acceptsReadOnlyPrimary = true
             try await PostgresDedicated.probe(configuration, logger: logger)
             return try await withStore(name) { store in
-                if try await store.schemaStatus().needsMigration {
+                if try await store.schemaStatus([.engine]).needsMigration {
                     throw LedgerUnavailable(description: "the database has no current schema; run: gaia migrate")
                 }
                 try await store.refresh(shared)

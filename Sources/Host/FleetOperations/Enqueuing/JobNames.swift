@@ -1,5 +1,4 @@
 import Digests
-import FleetDispatcher
 import FleetModel
 import FleetStore
 import FleetWeb

@@ -3,11 +3,14 @@ import FleetBroker
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperator
 import FleetStatus
 import FleetStore
 import FleetWeb
 import HTTPTypes
 import Logging
+import StepsCapability
+import WorkflowsCapability
 
 // Discarded jobs are in the ledger, dead-lettered messages in the broker's queues. For groups of jobs, see ``ListFailures`` and the
 // bulk actions.

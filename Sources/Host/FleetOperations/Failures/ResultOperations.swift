@@ -1,5 +1,6 @@
 import FleetBroker
 import FleetModel
+import FleetOperator
 import FleetStore
 import FleetWeb
 

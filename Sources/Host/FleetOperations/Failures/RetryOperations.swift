@@ -1,9 +1,11 @@
 import FleetHost
 import FleetModel
+import FleetOperator
 import FleetStatus
 import FleetStore
 import FleetWeb
 import HTTPTypes
+import WorkflowsCapability
 
 /// What a retry runs, what it keeps, and what it leaves alone and why.
 package struct RetryPlan: Codable, Sendable {

@@ -1,5 +1,6 @@
 import FleetHost
 import FleetModel
+import FleetOperator
 import FleetStatus
 import FleetStore
 import FleetWeb

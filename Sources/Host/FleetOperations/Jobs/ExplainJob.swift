@@ -3,6 +3,7 @@ import FleetBroker
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperator
 import FleetStatus
 import FleetStore
 import FleetWeb

@@ -1,5 +1,6 @@
 import FleetHost
 import FleetModel
+import FleetOperator
 import FleetStore
 import FleetWeb
 import FoundationEssentials

@@ -1,8 +1,10 @@
 import FleetModel
+import FleetOperator
 import FleetStatus
 import FleetStore
 import FleetWeb
 import HTTPTypes
+import WorkflowsCapability
 
 // A run can hold jobs of any type and subject, and whoever can enqueue can add one. So having a job in a run gives no right to it:
 // these operations need grants that cover all jobs.

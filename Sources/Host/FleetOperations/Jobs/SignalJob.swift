@@ -3,6 +3,7 @@ import FleetStore
 import FleetWeb
 import HTTPTypes
 import Hummingbird
+import StepsCapability
 
 /// Sends a signal to a job, which need not exist yet.
 package struct SignalJob: ChangingOperation {

@@ -3,6 +3,7 @@ import FleetBroker
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperator
 import FleetStatus
 import FleetStore
 import FleetWeb
@@ -194,7 +195,7 @@ package struct StatusView: Codable, Sendable {
         let rows = all.filter { $0.name.hasPrefix(FleetBroker.jobsQueue("")) }.map { queue -> [String] in
             let name = FleetBroker.subsystem(ofQueue: queue.name)
             let backlog = backlogs.first { $0.subsystem == name }
-            let more = (backlog?.waiting ?? 0) >= FleetOverview.countMax ? "+" : ""
+            let more = (backlog?.waiting ?? 0) >= FleetStore.countMax ? "+" : ""
             let uncounted = hidden.contains(queue.name) ? "unknown" : "no queue"
             let ready = queue.messages.map { Format.count($0 + (backlog?.ready ?? 0)) + more } ?? uncounted
             let serving = live.count { $0.subsystems.contains(name) }

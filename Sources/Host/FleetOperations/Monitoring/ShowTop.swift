@@ -2,6 +2,7 @@ import AMQPClient
 import FleetConfiguration
 import FleetHost
 import FleetModel
+import FleetOperator
 import FleetStatus
 import FleetStore
 import FleetWeb
@@ -65,7 +66,7 @@ package struct ShowTop: FleetOperation {
             let rates = row.rates ?? SubsystemRates()
             // If some workers do not report, a rate is a minimum.
             func rate(_ value: Double?) -> String { (value != nil && rates.silent > 0 ? "≥" : "") + Format.rate(value) }
-            let more = (row.backlog?.waiting ?? 0) >= FleetOverview.countMax ? "+" : ""
+            let more = (row.backlog?.waiting ?? 0) >= FleetStore.countMax ? "+" : ""
             let ready: String = Format.count(row.ready) + more
             return [
                 row.name, ready, Format.count(row.unacknowledged), rate(rates.ended), rate(rates.failed),

@@ -6,6 +6,7 @@ import FleetStore
 import FleetWeb
 import HTTPTypes
 import Hummingbird
+import RetentionCapability
 
 /// Erases a person everywhere: see docs/how-to/erasing.md. The id is in the body, because proxies log paths.
 package struct ForgetPerson: ChangingOperation {

@@ -6,6 +6,7 @@ import FleetStore
 import FleetWeb
 import HTTPTypes
 import PostgresClient
+import SchedulesCapability
 
 // Nobody gets more through these operations than they have: no other grant, no longer life, no higher limit, no other identity.
 // Nor do they keep more: a token cannot be removed, or lose a right, while a token that it owns has that right. The old secrets and

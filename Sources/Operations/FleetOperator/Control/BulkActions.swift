@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// Acts on the jobs that match a filter. bulk.functions.sql has the rules, and gaia.bulk_action explains the fields.

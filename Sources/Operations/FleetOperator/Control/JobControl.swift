@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// The result of a request to cancel a job.
@@ -23,26 +24,10 @@ package enum Resolution: Sendable {
 }
 
 extension FleetStore {
-    /// Notifies workers that jobs were cancelled, or that something was paused or resumed.
-    package static let controlChannel = "gaia_control"
-    /// Asks workers to report now.
-    package static let reportChannel = "gaia_report"
-    /// Notifies the leader that jobs are due.
-    package static let scheduledJobsChannel = "gaia_scheduled_job"
-    /// The payload which says that other transactions may commit without a notification. See notifying.functions.sql.
-    package static let morePayload = "more"
-
     package func cancel(_ identity: JobIdentity, reason: String) async throws -> CancelAnswer {
         let answer = try await pool.execute(
             SQL.cancel(subsystem: identity.subsystem, key: identity.key, reason: reason))
         return try CancelAnswer(stored: answer)
-    }
-
-    /// Discards the jobs that have expired.
-    ///
-    /// - Returns: how many jobs it has looked at.
-    package func expireJobs(term: Int64, atMost limit: Int) async throws -> Int {
-        try await pool.execute(SQL.expireJobs(limit: limit, term: term)) ?? 0
     }
 
     /// - Parameter step: the step that the decision is about, or nil for the whole job.
@@ -91,38 +76,5 @@ extension FleetStore {
     /// - Returns: false if the job does not wait in a step.
     package func wakeNow(_ identity: JobIdentity) async throws -> Bool {
         try await pool.execute(SQL.wakeNow(subsystem: identity.subsystem, key: identity.key))
-    }
-
-    /// The jobs that this worker runs and that were cancelled, with the reasons.
-    package func cancelledJobs(_ owner: WorkerEpoch) async throws -> [(identity: JobIdentity, reason: String)] {
-        try await pool.execute(SQL.cancelledJobs(worker: owner.worker, epoch: owner.epoch))
-            .map { (JobIdentity(subsystem: $0.subsystem, key: $0.key), $0.reason) }
-    }
-
-    /// Stores that this attempt is about to run alone.
-    ///
-    /// - Returns: false if the token no longer owns the job.
-    package func runAlone(_ identity: JobIdentity, token: Int64) async throws -> Bool {
-        try await pool.execute(SQL.runAlone(subsystem: identity.subsystem, key: identity.key, token: token)) > 0
-    }
-
-    /// Stores the progress of running jobs.
-    package func note(_ progress: [(identity: JobIdentity, token: Int64, progress: JobProgress)]) async throws {
-        if progress.isEmpty { return }
-        let claims = progress.map { ClaimID($0.identity, token: $0.token) }
-        try await pool.execute(
-            SQL.progress(
-                subsystems: claims.subsystems, keys: claims.keys, tokens: claims.tokens,
-                documents: progress.map { $0.progress.document }))
-    }
-
-    /// The statement that stores the last progress of attempts. It must follow their completions, in the same transaction.
-    package static func notingLast(_ progress: [(claim: ClaimID, progress: JobProgress)]) -> PostgresQuery<Void> {
-        if progress.isEmpty { return .skipped(()) }
-        let claims: [ClaimID] = progress.map { $0.claim }
-        return SQL.lastProgress(
-            subsystems: claims.subsystems, keys: claims.keys, tokens: claims.tokens,
-            documents: progress.map { $0.progress.document }
-        ).map { _ in }
     }
 }

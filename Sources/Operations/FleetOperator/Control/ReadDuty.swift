@@ -1,6 +1,8 @@
 import AMQPClient
+import AllCapabilities
 import CoreMetrics
 import FleetBroker
+import FleetDuties
 import FleetModel
 import FleetStore
 import FleetWorker
@@ -11,12 +13,10 @@ import ServiceLifecycle
 /// Brings the jobs that are still in the broker into the ledger, so that a bulk action can count them.
 ///
 /// While an action waits for a queue, its subsystem uses the backlog: workers store all messages, even if they are paused or busy.
-/// If it has no worker, this duty runs an intake. As in ``QueueComparison``, a marker and the workers' reports show when that is done.
+/// If it has no worker, this duty runs an intake. As in `QueueComparison`, a marker and the workers' reports show when that is done.
 extension DutyContext {
     private static let idlePause: Duration = .milliseconds(500)
     private static let stepPause: Duration = .milliseconds(200)
-    /// If a marker has not arrived after this time, another follows.
-    private static let markerInterval: Duration = .seconds(5)
 
     func readQueues(term _: Int64) async throws -> Duration {
         let queues = try await store.unreadQueues()
@@ -60,42 +60,6 @@ extension DutyContext {
         try await store.noteReading(waits)
         try await Task.sleep(for: Self.stepPause)
         return unserved
-    }
-
-    /// Publishes a marker, or notes that the queue is empty.
-    ///
-    /// - Returns: the number of messages in the queue. If the broker hides the queue, we know only of the marker.
-    func mark(_ queue: String, of subsystem: String, _ session: AMQPSession) async throws -> Int {
-        guard let (marker, isDue) = try await store.marker(for: subsystem, patience: Self.markerInterval) else {
-            return 0
-        }
-        let look = try await session.look(at: queue)
-        if look == .hidden {
-            if isDue { try await publish(marker) }
-            return 1
-        }
-        guard let status = look.status else {
-            try await store.passed(marker)
-            return 0
-        }
-        // `OrderedService` does not report the messages that it holds, so only a marker proves something there.
-        if status.messages == 0, subsystem != JobType.orderedLane {
-            // RabbitMQ also reports no messages and no consumers if the queue does not answer in time.
-            if status.consumers == 0, let delivery = try await session.get(queue) {
-                try await session.reject(delivery.tag, requeue: true)
-            } else {
-                try await store.passed(marker)
-            }
-        } else if isDue, status.consumers > 0 {
-            try await publish(marker)
-        }
-        return status.messages
-    }
-
-    private func publish(_ marker: QueueMarker) async throws {
-        try await store.published(marker)
-        // If the broker does not take it, the next one follows after the interval.
-        _ = await publisher.publish([marker.message])
     }
 
     /// Runs an intake for these subsystems, until their queues are read.

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// Discarded jobs with the same cause: type, error code and host. Or a subgroup of them, whose messages are similar.
@@ -122,7 +123,7 @@ extension FleetStore {
     }
 
     package func recentFailures() async throws -> RecentFailures {
-        let rows = try await pool.execute(SQL.recentCauses(rowsMax: FleetOverview.countMax, atMost: 20))
+        let rows = try await pool.execute(SQL.recentCauses(rowsMax: FleetStore.countMax, atMost: 20))
         let jobs = Dictionary(rows.map { ($0.name, Int($0.typeJobs)) }, uniquingKeysWith: max)
         var recent = RecentFailures()
         recent.causes = try await discardedGroups(named: Array(jobs.keys)).filter { $0.lastHour > 0 }
@@ -133,7 +134,7 @@ extension FleetStore {
     }
 
     func undecidedJobs() async throws -> [UndecidedJob] {
-        try await pool.execute(SQL.undecidedJobs(dependenciesMax: FleetOverview.countMax, eachKindMax: 50))
+        try await pool.execute(SQL.undecidedJobs(dependenciesMax: FleetStore.countMax, eachKindMax: 50))
     }
 
     private func discardedGroups(named names: [String]) async throws -> [DiscardedGroup] {
@@ -202,7 +203,4 @@ extension FleetStore {
         }
         return states
     }
-
-    /// The time of the database.
-    package func now() async throws -> PostgresTimestamp { try await pool.execute(SQL.now()) }
 }

@@ -1,5 +1,6 @@
 import AMQPClient
 import FleetBroker
+import FleetDuties
 import FleetModel
 import FleetStore
 import Logging

@@ -1,4 +1,6 @@
+import BacklogCapability
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// What the database knows about the state of a job, for `gaia job explain`.

@@ -1,5 +1,8 @@
 import FleetModel
+import FleetStore
 import PostgresClient
+import SchedulesCapability
+import StepsCapability
 
 /// The state of the fleet for `gaia top`, which reads it every second.
 package struct FleetOverview: Sendable, Equatable {
@@ -7,9 +10,6 @@ package struct FleetOverview: Sendable, Equatable {
         package let name: String
         package let term: Int64
     }
-
-    /// Counts stop here: this value means this many or more.
-    package static let countMax = 10_000
 
     /// Nil if nobody holds the leader's lock.
     package var leader: Leader?
@@ -59,46 +59,30 @@ package struct FleetOverview: Sendable, Equatable {
     package static let empty = FleetOverview()
 }
 
-/// The jobs that have been winding down or waiting for their children for more than 15 minutes.
-package struct SlowEndings: Sendable, Equatable {
-    let subsystem, key: String
-    package var oldest: JobIdentity { JobIdentity(subsystem: subsystem, key: key) }
-    /// For how long the oldest has been ending, and whether it winds down.
-    package let seconds: Double
-    package let isUndoing: Bool
-    /// It stops at ``FleetOverview/countMax``.
-    package let jobs: Int
-
-    package init(subsystem: String, key: String, seconds: Double, isUndoing: Bool, jobs: Int) {
-        (self.subsystem, self.key, self.seconds) = (subsystem, key, seconds)
-        (self.isUndoing, self.jobs) = (isUndoing, jobs)
-    }
-}
-
 /// The jobs of a type that have succeeded in the last hour, but whose outputs could not be stored.
 package struct MissingOutputs: Sendable, Equatable {
     package let type: String
     let subsystem, key: String
     package var latest: JobIdentity { JobIdentity(subsystem: subsystem, key: key) }
-    /// It stops at ``FleetOverview/countMax``.
+    /// It stops at `FleetStore.countMax`.
     package let jobs: Int
 }
 
 extension FleetStore {
     /// Takes the same time however many jobs there are.
     package func overview() async throws -> FleetOverview {
-        var overview = try await pool.execute(SQL.overview(countMax: FleetOverview.countMax))
+        var overview = try await pool.execute(SQL.overview(countMax: FleetStore.countMax))
         if let record = try await leader(), record.leads {
             overview.leader = .init(name: record.name, term: record.term)
         }
         overview.undecided = try await undecidedJobs()
-        overview.slowEndings = try await pool.execute(SQL.slowEndings(countMax: FleetOverview.countMax))
+        overview.slowEndings = try await slowEndings()
         overview.timelineChange = try await pool.execute(SQL.timelineChange())
         overview.tableLock = try await tableLock()
         overview.oldestJobWriter = try await pool.execute(SQL.oldestJobWriter())
         overview.vanished = try await pool.execute(SQL.vanished())
         overview.unpublished = try await unpublishedGroups()
-        overview.missingOutputs = try await pool.execute(SQL.missingOutputs(countMax: FleetOverview.countMax))
+        overview.missingOutputs = try await pool.execute(SQL.missingOutputs(countMax: FleetStore.countMax))
         overview.schedules = try await scheduleProblems()
         return overview
     }

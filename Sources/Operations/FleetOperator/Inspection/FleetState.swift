@@ -1,3 +1,5 @@
+import BacklogCapability
+import FleetStore
 import PostgresClient
 
 /// The state of the fleet, for its metrics. Counts stop at ``Demand/countMax`` rows.

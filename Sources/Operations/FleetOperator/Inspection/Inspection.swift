@@ -1,5 +1,7 @@
 import FleetModel
+import FleetStore
 import PostgresClient
+import StepsCapability
 
 #if canImport(FoundationEssentials)
 import FoundationEssentials
@@ -78,7 +80,7 @@ package struct JobRecord: Sendable {
     package let endsAs: String?
     /// Its steps that have an undo, and are not undone. We count them only for a job that has failed or winds down.
     package let outstandingUndos: Int
-    package var summary = StepSummary()
+    package var summary = StepSummary.empty
     /// How much of it the caller sees. The rest is empty.
     package internal(set) var level = JobAccess.Level.whole
 }
@@ -139,7 +141,7 @@ extension FleetStore {
             let masks = try await masks(of: [record.type], for: access)[record.type] ?? TypeMasks()
             record = record.reduced(to: access.level(of: record.type, subject: record.subject), masks)
             if record.hasStepsOrSignals {
-                record.summary = try await stepSummary(of: record, for: access)
+                record.summary = try await stepSummary(of: record.identity, for: StepAccess(to: record, for: access))
             }
             records.append(record)
         }
@@ -171,25 +173,5 @@ extension FleetStore {
     /// Nil if there was never a leader.
     package func leader() async throws -> LeaderRecord? {
         try await pool.execute(SQL.statusLeader(lockClass: Int64(Self.leaderLockClass)))
-    }
-}
-
-extension FleetStore {
-    /// Whether a type has an open job, a schedule or a live worker. This can read all jobs, so do not ask often.
-    package func isInUse(_ type: JobType) async throws -> Bool {
-        try await pool.execute(SQL.typeIsInUse(type: type.name))
-    }
-
-    /// Where a stored job comes from, as seen by a worker that cannot decode it.
-    ///
-    /// - Parameter payloads: the spellings of its payload.
-    /// - Returns: whether other code can have accepted the job, and whether it was delayed and a worker that started earlier still runs.
-    package func origin(
-        ofJob key: String, of type: JobType, payloads: [String], seenBy owner: WorkerEpoch
-    ) async throws -> (isEarlier: Bool, hasOlderWorker: Bool) {
-        let query = SQL.jobOrigin(
-            worker: owner.worker, subsystem: type.subsystem, type: type.name, key: key, payloads: payloads)
-        guard let row = try await pool.execute(query) else { return (false, false) }
-        return (row.isEarlier, row.hasOlderWorker)
     }
 }

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// A page of the jobs that match a ``JobFilter``. A search takes about the same time on a ledger of any size: see ``SearchPlan``.

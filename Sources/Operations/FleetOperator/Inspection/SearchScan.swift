@@ -1,3 +1,5 @@
+import FleetStore
+
 /// A place in the order of a search. The jobs of one transaction have the same time, so a hash of subsystem and key comes second.
 ///
 /// A cursor holds just these two values. So it reveals no job's key, and stays valid whichever source the next call reads.

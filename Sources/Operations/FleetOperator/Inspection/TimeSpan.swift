@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// A time in which a job, or one of its attempts or steps, did one thing.

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import JSONText
 
 /// Reduces a JSON document to its names and shapes, for people who can see a job without the grant `read`.
@@ -124,7 +125,6 @@ extension FleetStore {
     package func masks(of types: [String], for access: JobAccess) async throws -> [String: TypeMasks] {
         let masked = Set(types).filter { access.level(of: $0) == .masked }
         if masked.isEmpty { return [:] }
-        let rows = try await pool.execute(SQL.schemaHistory(types: Array(masked)))
-        return Dictionary(rows.map { ($0.name, $0.schema) }) { latest, _ in latest }.mapValues { TypeMasks(schema: $0) }
+        return try await schemaHistory(of: Array(masked)).mapValues { TypeMasks(schema: $0.first) }
     }
 }

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// The jobs or steps that a retry treats alike. retry.functions.sql has the rules and the reasons.

@@ -6,7 +6,7 @@ import Logging
 
 extension FleetStore {
     /// Tells the ledger if a connection has declared exchanges or queues again. It returns at once.
-    func noteVanishedParts(in event: AMQPLinkEvent, logger: Logger) {
+    package func noteVanishedParts(in event: AMQPLinkEvent, logger: Logger) {
         guard case .declaredAgain(let resources) = event else { return }
         let parts = resources.map { BrokerPart($0) }
         Task {

@@ -1,4 +1,5 @@
 import FleetModel
+import FleetStore
 import PostgresClient
 
 /// What `gaia.write_step` answers.
@@ -82,7 +83,7 @@ package final class StepStore: Sendable {
 
     /// A repeat of the call changes nothing. The write goes on if the task is cancelled, so that no result of a step is lost.
     ///
-    /// - Parameter server: nothing is written if the ledger is on another one: see ``EnqueuedJobs``.
+    /// - Parameter server: nothing is written if the ledger is on another one: see `EnqueuedJobs`.
     /// - Throws: `PostgresError`.
     package func write(
         _ write: StepWrite, step name: String, options: StepOptions = StepOptions(), of claim: ClaimID,

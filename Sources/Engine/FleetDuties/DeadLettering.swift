@@ -5,15 +5,19 @@ import FleetStore
 import Logging
 
 /// Moves messages that a dispatcher refuses to `gaia.dead`, and tells their producers why.
-struct DeadLettering: Sendable {
+package struct DeadLettering: Sendable {
     let store: FleetStore
     let publisher: AMQPPublisher
     /// The dispatcher's name.
     let name: String
     let logger: Logger
 
+    package init(store: FleetStore, publisher: AMQPPublisher, name: String, logger: Logger) {
+        (self.store, self.publisher, self.name, self.logger) = (store, publisher, name, logger)
+    }
+
     /// Settles each delivery. The dead letters keep this order, so a retry keeps it too.
-    func refuse(_ refusals: [(delivery: AMQPDelivery, rejection: Rejection)], of consumer: AMQPConsumer) async {
+    package func refuse(_ refusals: [(delivery: AMQPDelivery, rejection: Rejection)], of consumer: AMQPConsumer) async {
         var letters: [(tag: AMQPDeliveryTag, message: AMQPMessage)] = []
         var notices: [AMQPMessage] = []
         var (dropped, oversize): ([AMQPDeliveryTag], [AMQPDeliveryTag]) = ([], [])

@@ -3,6 +3,7 @@ import FleetBroker
 import FleetModel
 import FleetStore
 import PostgresClient
+import SchedulesCapability
 
 /// An error with its own exit status.
 package protocol ExitStatusError: Error {

@@ -1,4 +1,5 @@
 import AMQPClient
+import AllCapabilities
 import Credentials
 import FleetModel
 import FleetObservability

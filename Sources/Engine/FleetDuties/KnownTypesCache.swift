@@ -3,7 +3,7 @@ import FleetStore
 import Synchronization
 
 /// A cache of the job types that the fleet knows, so that enqueue requests do not need a query each.
-final class KnownTypesCache: Sendable {
+package final class KnownTypesCache: Sendable {
     private let ledger: any LedgerReader
     private let state = Mutex<(types: KnownTypes, readAt: ContinuousClock.Instant)?>(nil)
     private let checking: Mutex<(check: JobCheck, readAt: ContinuousClock.Instant?)>
@@ -17,19 +17,19 @@ final class KnownTypesCache: Sendable {
     }
 
     /// How long a removed type can still be accepted.
-    static let lifetime: Duration = .seconds(10)
+    package static let lifetime: Duration = .seconds(10)
     /// The lifetime for jobs of a subsystem without known types, whose first worker can register them at any moment.
     private static let lifetimeWithoutTypes: Duration = .milliseconds(200)
     /// How long after the start of a new release its marks can still be missed, and the same for a change of a root.
     private static let lifetimeOfMarks: Duration = .seconds(1)
 
-    init(ledger: any LedgerReader, check: JobCheck) {
+    package init(ledger: any LedgerReader, check: JobCheck) {
         self.ledger = ledger
         checking = Mutex((check, nil))
     }
 
     /// For each job, why it is refused, or nil. It uses the schemas as they were last read.
-    func refusals(of documents: [JobDocument]) async -> [String?] {
+    package func refusals(of documents: [JobDocument]) async -> [String?] {
         let check = checking.withLock { $0.check }
         // Without the database, any release may run by now, so the worker decides: the schema `true` allows everything.
         return await check.refusals(of: documents, roots: roots) {
@@ -46,10 +46,10 @@ final class KnownTypesCache: Sendable {
         return read ?? kept.roots
     }
 
-    func add(_ definitions: [JobDefinition]) { checking.withLock { $0.check.add(definitions) } }
+    package func add(_ definitions: [JobDefinition]) { checking.withLock { $0.check.add(definitions) } }
 
     /// The marks of these types, from this program and from all releases that run. No release can take away the marks of another.
-    func marks(of wanted: Set<JobType>) async throws -> KnownMarks {
+    package func marks(of wanted: Set<JobType>) async throws -> KnownMarks {
         let types = try await types(for: wanted, toleratesAge: false)
         var known = KnownMarks()
         known.types = types
@@ -74,10 +74,10 @@ final class KnownTypesCache: Sendable {
     }
 
     /// The types as they were last read, however long ago.
-    var last: KnownTypes { state.withLock { $0?.types } ?? KnownTypes() }
+    package var last: KnownTypes { state.withLock { $0?.types } ?? KnownTypes() }
 
     @discardableResult
-    func refresh(for wanted: Set<JobType> = []) async throws -> KnownTypes {
+    package func refresh(for wanted: Set<JobType> = []) async throws -> KnownTypes {
         let types = try await ledger.knownTypes(for: wanted)
         // Schemas are large, and each request with a misspelt type leads here.
         if types != last || checking.withLock({ $0.readAt.map { .now - $0 >= Self.lifetime } ?? true }) {
@@ -97,7 +97,7 @@ final class KnownTypesCache: Sendable {
     ///
     /// - Parameter toleratesAge: accept types from the cache however old it is, for requests that must work while the database is
     ///   unreachable.
-    func types(for wanted: some Collection<JobType>, subsystems: Set<String> = [], toleratesAge: Bool) async throws
+    package func types(for wanted: some Collection<JobType>, subsystems: Set<String> = [], toleratesAge: Bool) async throws
         -> KnownTypes
     {
         if let (types, readAt) = state.withLock({ $0 }), wanted.allSatisfy(types.accepts),

@@ -7,9 +7,9 @@ import Synchronization
 
 /// A task that only the leading dispatcher performs. It runs during one term and ends by cancellation.
 package struct Duty: Sendable {
-    let name: String
+    package let name: String
     /// Ends the pause between two rounds early.
-    let wakeUp: AsyncSignal
+    package let wakeUp: AsyncSignal
     /// Does everything that is due now, and returns how long to wait before the next round.
     package let round: @Sendable (_ term: Int64) async throws -> Duration
 
@@ -49,19 +49,19 @@ package struct DutyContext: Sendable {
     package let publisher: AMQPPublisher
     package let record: LeadershipRecord
     package let logger: Logger
-    let configuration: DispatcherConfiguration
+    package let configuration: DispatcherConfiguration
     /// Wakes the duty `stage`.
-    let jobsDue = AsyncSignal()
-    /// Wakes the duty `sweep`.
-    let epochEnded = AsyncSignal()
-    let refusing = RefusingQueues()
-}
+    package let jobsDue = AsyncSignal()
+    /// Notified when the leader has ended the epoch of a dead worker.
+    package let epochEnded = AsyncSignal()
 
-/// The broker has not confirmed what a duty published. The next round publishes it again.
-struct Unconfirmed: Error, CustomStringConvertible {
-    let what: String
-    let outcome: AMQPPublishOutcome
-    var description: String { "\(what) were not confirmed and will be published again: \(outcome)" }
+    package init(
+        store: FleetStore, publisher: AMQPPublisher, record: LeadershipRecord, logger: Logger,
+        configuration: DispatcherConfiguration
+    ) {
+        (self.store, self.publisher, self.record, self.logger) = (store, publisher, record, logger)
+        self.configuration = configuration
+    }
 }
 
 /// A number with its noun, for the log: "1 job", "2 jobs".
