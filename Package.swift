@@ -156,7 +156,7 @@ let capability: [Target.Dependency] = process + ["FleetDuties", "FleetWorker", c
 /// What features are made of.
 let feature: [Target.Dependency] =
     process + hummingbird + [
-        "FleetHost", "FleetConfiguration", "FleetDispatcher", "FleetObservability", "FleetWeb", "FleetPages",
+        "FleetHost", "FleetConfiguration", "FleetDuties", "FleetObservability", "FleetWeb", "FleetPages",
         "FleetMCP", "FleetOperations", "FleetOperator", "FleetStatus", arguments,
     ]
 
@@ -518,7 +518,8 @@ let package = Package(
         web.library(
             "FleetWeb",
             process + hummingbird + [
-                "FleetHTTP", "FleetConfiguration", "FleetDispatcher", "FleetOperator", "FleetBrokerHealth", "FleetObservability",
+                "FleetHTTP", "FleetConfiguration", "FleetDispatcher", "FleetOperator", "FleetBrokerHealth",
+                "FleetObservability",
                 "CurlClient", "Digests", "RootedFiles", "SystemThreads", coreMetrics, tracing,
             ], hasTexts: true),
         web.library(
@@ -571,7 +572,8 @@ let package = Package(
         host.library(
             "FleetHost",
             process + hummingbird + [
-                "FleetConfiguration", "FleetDispatcher", "FleetHTTP", "FleetMCP", "FleetObservability", "FleetPages",
+                "FleetConfiguration", "FleetDuties", "FleetHTTP", "FleetMCP", "FleetOperator", "FleetObservability",
+                "FleetPages",
                 "FleetProfiler", "FleetStatus", "FleetWeb", "FleetWorker", arguments,
             ]),
         host.library(
@@ -654,7 +656,10 @@ let package = Package(
         support.support("RawAMQP", ["AMQPClient", "TestSupport"]),
         support.support(
             "FleetTestKit",
-            process + ["AllCapabilities", "FleetOperator", "FleetWorker", "FleetDispatcher", "FleetStack", "LabTestKit", "SystemThreads", "TestSupport"]),
+            process + [
+                "AllCapabilities", "FleetOperator", "FleetWorker", "FleetDispatcher", "FleetStack", "LabTestKit",
+                "SystemThreads", "TestSupport",
+            ]),
         // For tests that need more than the engine.
         support.support("FeatureTestKit", ["AllFeatures", "FleetHost", "FleetTestKit"]),
         // Clients of `gaia web`: programs, pull workers and people with a browser.

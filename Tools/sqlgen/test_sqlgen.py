@@ -109,6 +109,24 @@ def test_a_changed_statement_stops_the_build(project: Project) -> None:
     assert re.search(r"notes\.sql:1: error: .*\./gaia sql", build.stderr)
 
 
+def test_a_row_can_be_a_type_of_a_capability(project: Project) -> None:
+    capability = project.sources / "Capabilities/Titles"
+    capability.mkdir(parents=True)
+    (capability / "Title.swift").write_text("package struct Title {}\n")
+    assert "import TitlesCapability" not in project.swift()
+    assert "import TitlesCapability" in project.swift(statement=STATEMENT.replace("select", "-- returns: Title\nselect"))
+
+
+def test_the_engine_has_the_tables_of_its_capabilities(project: Project) -> None:
+    for name, text in {
+        "Titles/titles.tables.sql": "create table gaia.title (text text not null);",
+        "AllCapabilities/EngineSchema.swift": 'Schema(name: "engine", tables: EmbeddedText.titles_tables_sql)',
+    }.items():
+        (path := project.sources / "Capabilities" / name).parent.mkdir(parents=True)
+        path.write_text(text)
+    assert "PostgresQuery<String>" in project.swift(statement="-- name: title :one\nselect text from gaia.title;\n")
+
+
 def test_parameters_get_names_and_types(project: Project) -> None:
     statement = """-- name: noteFind :many
 -- null: @title, @tags[]

@@ -22,7 +22,8 @@ extension WorkerConfiguration {
         let capabilities = WorkerCapabilities(
             backlog: { $0 }, workflows: { LedgerWorkflows(store: $0) }, steps: { StepStore($0, shared: $1) },
             schedules: { $0 })
-        self.init(amqp: amqp, database: database, name: name, host: host, schemas: [.engine], capabilities: capabilities)
+        self.init(
+            amqp: amqp, database: database, name: name, host: host, schemas: [.engine], capabilities: capabilities)
     }
 }
 

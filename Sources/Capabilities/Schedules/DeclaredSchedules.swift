@@ -10,7 +10,9 @@ extension FleetStore: WorkerSchedules {
     /// next release has. The status warns about it when the last worker that declares it has stopped.
     ///
     /// - Throws: `ScheduleRefusal`.
-    package func declareSchedules(of definitions: [JobDefinition], by worker: Int64, payloadBytesMax: Int, logger: Logger) async throws {
+    package func declareSchedules(
+        of definitions: [JobDefinition], by worker: Int64, payloadBytesMax: Int, logger: Logger
+    ) async throws {
         let subsystems = Set(definitions.map(\.type.subsystem))
         var schedules: [CronSchedule] = []
         for document in try await definitions.scheduleDocuments(payloadBytesMax: payloadBytesMax) {

@@ -18,7 +18,9 @@ package struct StoredValue: Sendable {
     package let isWhole: Bool
 
     /// Nil if there is no value, or if the caller must not see it.
-    fileprivate init?(_ text: String?, bytes: Int?, from child: (type: String, subject: String?)?, for reader: some StepReader) {
+    fileprivate init?(
+        _ text: String?, bytes: Int?, from child: (type: String, subject: String?)?, for reader: some StepReader
+    ) {
         guard let text, let bytes, let shown = reader.shown(text, from: child) else { return nil }
         self.text = shown
         self.bytes = bytes
@@ -107,7 +109,8 @@ package struct StepRecord: Sendable {
         (number, name, state, isAwaited, signal) = (row.number, row.name, row.state, row.isAwaited, row.signal)
         child = row.child.flatMap { JobIdentity($0) }
         (startedAt, until, finishedAt) = (row.startedAt.iso8601, row.until?.iso8601, row.finishedAt?.iso8601)
-        output = StoredValue(row.value, bytes: row.bytes, from: row.childType.map { ($0, row.childSubject) }, for: reader)
+        output = StoredValue(
+            row.value, bytes: row.bytes, from: row.childType.map { ($0, row.childSubject) }, for: reader)
         isOutputHidden = output == nil && row.bytes != nil
         (undo, isUndone, isSkipped, isInDoubt) = (row.undo, row.isUndone, row.isSkipped, row.isInDoubt)
         (failures, attemptsMax, within) = (row.failures, row.attemptsMax, row.within)
@@ -219,7 +222,8 @@ extension FleetStore {
     ///
     /// - Returns: a JSON object with a member for each step, and the value of `after` for the next page. `unreadableType` is the
     ///   type of a called job whose output the caller must not see. Do not show the page then.
-    package func replaySteps(of job: JobIdentity, after: Int, canRead: (_ type: String, _ subject: String?) -> Bool) async throws
+    package func replaySteps(of job: JobIdentity, after: Int, canRead: (_ type: String, _ subject: String?) -> Bool)
+        async throws
         -> (steps: String, next: Int?, unreadableType: String?)
     {
         let rows = try await pool.execute(

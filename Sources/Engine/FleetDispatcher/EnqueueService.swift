@@ -50,7 +50,8 @@ final class EnqueueService: Sendable {
         (signals, self.counters) = (configuration.capabilities.signals(store), counters)
         deadLetters = DeadLettering(store: store, publisher: publisher, name: configuration.name, logger: logger)
         enqueuer = Enqueuer(
-            ledger: store, schedules: configuration.capabilities.schedules(store), publisher: publisher, payloadBytesMax: configuration.payloadBytesMax,
+            ledger: store, schedules: configuration.capabilities.schedules(store), publisher: publisher,
+            payloadBytesMax: configuration.payloadBytesMax,
             check: configuration.jobCheck, patience: Self.patience, uncheckedAfter: Self.ledgerWait)
         self.publisher = publisher
         self.consumer = consumer

@@ -239,7 +239,9 @@ package final class Enqueuer: Sendable {
         guard let schedules else { preconditionFailure("without a writer of schedules, a request needs a relay") }
         let part = request?.part(entry.line, content: entry.document.with { $0.traceparent = nil }.line)
         do {
-            lines[entry.line] = try await patiently(until: end) { try await schedules.setSchedule(entry.document, for: part) }
+            lines[entry.line] = try await patiently(until: end) {
+                try await schedules.setSchedule(entry.document, for: part)
+            }
             return nil
         } catch {
             fail([entry], error, &lines)

@@ -25,7 +25,10 @@ package struct DispatcherConfiguration: ProcessConfiguration {
     package static let heartbeat: Duration = .seconds(3)
 
     /// `AllCapabilities` has an initializer that supplies the last two.
-    package init(amqp: AMQPConfiguration, database: PostgresConfiguration, name: String, subsystems: [String], schemas: [Schema], capabilities: DispatcherCapabilities) {
+    package init(
+        amqp: AMQPConfiguration, database: PostgresConfiguration, name: String, subsystems: [String], schemas: [Schema],
+        capabilities: DispatcherCapabilities
+    ) {
         self.amqp = amqp
         self.database = database
         self.name = name
@@ -57,6 +60,6 @@ package struct DispatcherSettings: SettingGroup {
         .duration(
             "dispatcher.grace_ms", \.grace, 0...60_000,
             "How long a worker may be without its advisory lock before its jobs go to others."
-        ).fleetWide,
+        ).fleetWide
     ]
 }

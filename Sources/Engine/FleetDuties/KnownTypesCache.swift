@@ -97,7 +97,8 @@ package final class KnownTypesCache: Sendable {
     ///
     /// - Parameter toleratesAge: accept types from the cache however old it is, for requests that must work while the database is
     ///   unreachable.
-    package func types(for wanted: some Collection<JobType>, subsystems: Set<String> = [], toleratesAge: Bool) async throws
+    package func types(for wanted: some Collection<JobType>, subsystems: Set<String> = [], toleratesAge: Bool)
+        async throws
         -> KnownTypes
     {
         if let (types, readAt) = state.withLock({ $0 }), wanted.allSatisfy(types.accepts),

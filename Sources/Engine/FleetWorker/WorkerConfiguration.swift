@@ -45,7 +45,10 @@ package struct WorkerConfiguration: ProcessConfiguration {
     package var fault: FaultPoint?
 
     /// `AllCapabilities` has an initializer that supplies the last two.
-    package init(amqp: AMQPConfiguration, database: PostgresConfiguration, name: String, host: String, schemas: [Schema], capabilities: WorkerCapabilities) {
+    package init(
+        amqp: AMQPConfiguration, database: PostgresConfiguration, name: String, host: String, schemas: [Schema],
+        capabilities: WorkerCapabilities
+    ) {
         self.amqp = amqp
         self.database = database
         self.name = name

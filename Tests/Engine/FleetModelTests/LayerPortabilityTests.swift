@@ -60,7 +60,9 @@ extension LayerTests {
 
     @Test("Clients and workers use nothing that macOS 15 lacks")
     func macOS() throws {
-        let needed = needed(by: ["GAIAFleetJobs", "GAIAFleetTesting", "GAIAFleetClient", "GAIAFleet", "GAIAFleetMonitoring"])
+        let needed = needed(by: [
+            "GAIAFleetJobs", "GAIAFleetTesting", "GAIAFleetClient", "GAIAFleet", "GAIAFleetMonitoring",
+        ])
         #expect(needed.isSuperset(of: ["FleetWorker", "PostgresClient", "CPlatform"]))
         #expect(needed.isDisjoint(with: ["CLinux", "CFiles", "CProfiler"]))
         let folders = targets.filter { needed.contains($0.key) }.map { "Sources/\($0.value.group)/\($0.value.folder)" }

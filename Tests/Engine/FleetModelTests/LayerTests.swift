@@ -59,7 +59,8 @@ struct LayerTests {
 
     @Test("A capability imports only the capabilities before it")
     func capabilities() throws {
-        let order = ["Backlog", "Workflows", "Steps", "Schedules", "Retention"].map { "\($0)Capability" } + ["AllCapabilities"]
+        let order =
+            ["Backlog", "Workflows", "Steps", "Schedules", "Retention"].map { "\($0)Capability" } + ["AllCapabilities"]
         #expect(Set(order) == Set(targets.filter { $0.value.group == "Capabilities" }.keys))
         for (index, name) in order.enumerated() {
             let later = try #require(targets[name]).imports.intersection(order[index...])

@@ -125,7 +125,11 @@ struct TidyTests {
         }
     }
 
-    @Test("The engine and the hosts name no feature", arguments: ["Engine", "Capabilities", "Operations/FleetConfiguration", "Operations/FleetOperator", "Web", "Host"])
+    @Test(
+        "The engine and the hosts name no feature",
+        arguments: [
+            "Engine", "Capabilities", "Operations/FleetConfiguration", "Operations/FleetOperator", "Web", "Host",
+        ])
     func features(group: String) throws {
         let words = [
             "usability", "learner", "teacher", "lesson", "classroom", "gateway", "haproxy", "dashboard", "pull worker",

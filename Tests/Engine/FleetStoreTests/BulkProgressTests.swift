@@ -1,8 +1,9 @@
 import FleetModel
+import FleetStore
 import PostgresClient
 import Testing
 
-@testable import FleetStore
+@testable import FleetOperator
 
 private func time(_ seconds: Int64) -> PostgresTimestamp {
     PostgresTimestamp(microsecondsSinceUnixEpoch: seconds * 1_000_000)

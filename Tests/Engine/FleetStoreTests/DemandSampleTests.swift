@@ -1,7 +1,8 @@
+import FleetStore
 import PostgresClient
 import Testing
 
-@testable import FleetStore
+@testable import BacklogCapability
 
 private func time(_ seconds: Int64) -> PostgresTimestamp {
     PostgresTimestamp(microsecondsSinceUnixEpoch: seconds * 1_000_000)

@@ -1,8 +1,7 @@
 import FleetModel
-import FleetOperator
 import Testing
 
-@testable import FleetStore
+@testable import FleetOperator
 
 private func time(_ seconds: Int64) -> Int64 { seconds * 1_000_000 }
 

@@ -1,7 +1,6 @@
-import FleetOperator
 import Testing
 
-@testable import FleetStore
+@testable import FleetOperator
 
 @Suite("The decisions of a search, without a database")
 struct SearchPlanTests {

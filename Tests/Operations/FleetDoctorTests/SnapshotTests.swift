@@ -7,6 +7,7 @@ import FleetTestKit
 import Testing
 
 @testable import FleetDoctor
+@testable import FleetOperator
 @testable import FleetStore
 
 /// Tests the checks on snapshots: for problems that would disturb other tests on real servers, and for combinations of checks.

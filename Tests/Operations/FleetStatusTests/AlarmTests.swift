@@ -1,9 +1,9 @@
 import BacklogCapability
 import FleetModel
-import FleetOperator
 import StepsCapability
 import Testing
 
+@testable import FleetOperator
 @testable import FleetStatus
 @testable import FleetStore
 

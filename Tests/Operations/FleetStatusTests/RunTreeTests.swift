@@ -1,9 +1,9 @@
 import FleetModel
 import FleetStatus
+import FleetStore
 import Testing
-import WorkflowsCapability
 
-@testable import FleetStore
+@testable import WorkflowsCapability
 
 @Suite("The tree and the graph of a run")
 struct RunTreeTests {

@@ -1,8 +1,8 @@
 import FleetModel
-import FleetOperator
+import FleetStore
 
+@testable import FleetOperator
 @testable import FleetStatus
-@testable import FleetStore
 
 /// A worker's record in the ledger.
 func worker(

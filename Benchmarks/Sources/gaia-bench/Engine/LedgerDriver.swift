@@ -1,10 +1,13 @@
 import ArgumentParser
+import BacklogCapability
 import FleetConfiguration
 import FleetJobs
 import FleetLab
 import FleetModel
 import FleetStore
 import PostgresClient
+import RetentionCapability
+import StepsCapability
 
 /// Makes the calls of a worker and a dispatcher for one kind of job, all on one connection.
 final class LedgerDriver {

@@ -277,5 +277,5 @@ extension FleetStore {
 
 extension PostgresTimestamp {
     /// - Parameter milliseconds: since 1970.
-    init(milliseconds: Int64) { self.init(microsecondsSinceUnixEpoch: milliseconds * 1_000) }
+    package init(milliseconds: Int64) { self.init(microsecondsSinceUnixEpoch: milliseconds * 1_000) }
 }

@@ -43,7 +43,9 @@ package struct TakenJob: Sendable {
     /// Whether a worker that had picked it before was lost.
     package var wasAbandoned = false
 
-    package init(delivery: BacklogDelivery, job: Job, isNew: Bool = true, age: Duration = .zero, wasAbandoned: Bool = false) {
+    package init(
+        delivery: BacklogDelivery, job: Job, isNew: Bool = true, age: Duration = .zero, wasAbandoned: Bool = false
+    ) {
         (self.delivery, self.job, self.isNew, self.age, self.wasAbandoned) = (delivery, job, isNew, age, wasAbandoned)
     }
 }

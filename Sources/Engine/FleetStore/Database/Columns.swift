@@ -29,7 +29,7 @@ extension PostgresText {
 
 extension RawRepresentable {
     /// - Throws: ``UnknownState`` if this program does not know the name.
-    init(stored name: String) throws {
+    package init(stored name: String) throws {
         guard let raw = name as? RawValue, let value = Self(rawValue: raw) else { throw UnknownState(name: name) }
         self = value
     }

@@ -18,7 +18,7 @@ package struct LatencyCounts: Sendable, Equatable, Codable {
     package init() {}
 
     /// - Parameter packed: as ``packed`` gives them.
-    init(packed: [Int64], seconds: Double) {
+    package init(packed: [Int64], seconds: Double) {
         self.seconds = seconds
         for value in packed { count(Int(value >> 8), in: min(Int(value & 255), Self.bounds.count)) }
     }

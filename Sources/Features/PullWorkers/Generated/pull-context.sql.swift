@@ -5,6 +5,7 @@
 import FleetModel
 import FleetStore
 import PostgresClient
+import StepsCapability
 
 extension SQL {
     struct ContextOfClaimRow: Sendable {

@@ -117,7 +117,8 @@ package struct Features: Sendable {
     /// The settings of a feature that is off stay valid, so that you can turn it off without removing them.
     package var settings: [any SettingGroup.Type] {
         [
-            FeatureSettings.self, DispatcherSettings.self, Retention.self, HTTPSettings.self, JWTSettings.self, PageSettings.self,
+            FeatureSettings.self, DispatcherSettings.self, Retention.self, HTTPSettings.self, JWTSettings.self,
+            PageSettings.self,
             OpenIDSettings.self,
         ]
             + builtInSettings
