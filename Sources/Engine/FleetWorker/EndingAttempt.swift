@@ -46,7 +46,7 @@ extension EndingAttempt {
     func completion(_ settlement: Settlement, number: Int, ifStepsFinished: Settlement? = nil) -> Completion {
         var completion = Completion(
             identity: identity, owner: owner, token: ownership.token, attempt: number, settlement: settlement,
-            ifStepsFinished: ifStepsFinished, hasSteps: hasSteps)
+            ifStepsFinished: ifStepsFinished, hasSteps: hasSteps, place: ownership.place)
         completion.requireJobs(
             enqueuedOn: enqueuedOn, isRepeatable: isRepeatable, isUndoing: ownership.undoReason != nil)
         return completion

@@ -143,7 +143,8 @@ final class LedgerDriver {
             guard case .claimed(let ownership) = claim else { throw failure("\(job.key) was not claimed: \(claim)") }
             return Completion(
                 identity: job.identity, owner: owner, token: ownership.token, attempt: ownership.attempt,
-                settlement: .succeed(output: "null"), hasSteps: ownership.hasSteps || kind == .steps)
+                settlement: .succeed(output: "null"), hasSteps: ownership.hasSteps || kind == .steps,
+                place: ownership.place)
         }
         if kind == .steps { try await recordSteps(of: completions.map { ClaimID($0.identity, token: $0.token) }) }
         let answers = try await store.complete(completions, worker: "bench")

@@ -31,7 +31,7 @@ package struct ClaimRequest: Sendable {
     var isStored: Bool
 
     /// Whether `SQL.claimNew` is likely to claim it.
-    fileprivate var isPlain: Bool { !isStored && job.run == nil && job.deadline == nil && job.headers.isEmpty }
+    fileprivate var isPlain: Bool { !isStored && job.run == nil && job.deadline == nil }
 
     package init(
         job: Job, payload: String, attemptsMax: Int, isRepeatable: Bool = true, publishedAt: Int64? = nil,
@@ -90,12 +90,14 @@ package struct Ownership: Sendable, Equatable {
     package let run: String?
     /// How long the job has waited for this attempt, if it is the first and that is known.
     package let wait: Duration?
-    /// `gaia.job.revisions`: what changes the idempotency keys of the job and its steps.
+    /// `gaia.job_revision.revisions`: what changes the idempotency keys of the job and its steps.
     package let revisions: RawJSON?
     /// Those of the stored job. A repeat's message can have another request id, for example.
     package let headers: [String: String]
     /// Why the job was cancelled, if it runs only to undo its steps.
     package let undoReason: String?
+    /// Where the job's row is, if the job is plain. With it, a success takes the short way.
+    package let place: String?
 
     /// A job that has lost this many workers runs alone.
     package static let crashesBeforeAlone = 2
@@ -106,7 +108,7 @@ package struct Ownership: Sendable, Equatable {
     package init(
         token: Int64, attempt: Int, attemptsMax: Int, remaining: Duration?, age: Duration = .zero, crashes: Int = 0,
         hasSteps: Bool = false, run: String? = nil, wait: Duration? = nil, revisions: RawJSON? = nil,
-        undoReason: String? = nil, headers: [String: String] = [:]
+        undoReason: String? = nil, headers: [String: String] = [:], place: String? = nil
     ) {
         self.token = token
         self.attempt = attempt
@@ -120,6 +122,7 @@ package struct Ownership: Sendable, Equatable {
         self.revisions = revisions
         self.undoReason = undoReason
         self.headers = headers
+        self.place = place
     }
 }
 
@@ -152,30 +155,28 @@ extension FleetStore {
     private func claimNew(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer?] {
         let rows = try await lockingJobs(Self.claimingNew(requests, by: owner))
         return Self.answers(to: requests, in: rows) { row, request in
-            if let end = row.finishedAt {
-                let job = request.job
-                return .ended(
-                    JobResult(
-                        identity: job.identity, type: job.type.name, state: .cancelled, attempt: 0,
-                        finishedAt: end.iso8601, output: nil, error: row.error))
-            }
-            return .claimed(
+            .claimed(
                 Ownership(
                     token: row.token, attempt: 1, attemptsMax: request.attemptsMax, remaining: nil,
-                    wait: row.waitUs.map { .microseconds($0) }))
+                    wait: row.waitUs.map { .microseconds($0) }, headers: request.job.headers, place: row.place))
         }
     }
 
     static func claimingNew(_ requests: [ClaimRequest], by owner: WorkerEpoch) -> PostgresQuery<[SQL.ClaimNewRow]> {
-        SQL.claimNew(
-            worker: owner.worker, epoch: owner.epoch,
-            subsystems: requests.map { $0.job.type.subsystem }, keys: requests.map { $0.job.key },
-            types: requests.map { $0.job.type.name }, payloads: requests.map { $0.payload },
-            replyTos: requests.map { $0.job.replyTo }, correlationIDs: requests.map { $0.job.correlationID },
-            subjects: requests.map { $0.job.subject }, traceparents: requests.map { $0.job.traceparent },
-            producers: requests.map { $0.job.producer }, attemptsMax: requests.map { $0.attemptsMax },
-            repeatable: requests.map { $0.isRepeatable }, backoffs: requests.map { $0.job.backoff?.description },
-            publishedAts: requests.map { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) })
+        // PostgreSQL fills up a short array with nulls, and need not read them.
+        func column<Value>(_ value: (ClaimRequest) -> Value?) -> [Value?] {
+            requests.contains { value($0) != nil } ? requests.map(value) : []
+        }
+        let (subsystems, types) = (requests.map { $0.job.type.subsystem }, requests.map { $0.job.type.name })
+        return SQL.claimNew(
+            worker: owner.worker, epoch: owner.epoch, scopes: Array(Set(types).union(subsystems)) + ["*"],
+            subsystems: subsystems, keys: requests.map { $0.job.key }, subjects: column { $0.job.subject },
+            types: types, payloads: requests.map { $0.payload }, replyTos: column { $0.job.replyTo },
+            correlationIDs: column { $0.job.correlationID }, traceparents: column { $0.job.traceparent },
+            headers: column { JobHeaders.text($0.job.headers) }, producers: column { $0.job.producer },
+            attemptsMax: requests.map { $0.attemptsMax }, repeatable: requests.map { $0.isRepeatable },
+            backoffs: column { $0.job.backoff?.description },
+            publishedAts: column { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) })
     }
 
     /// Runs `SQL.claim` once. A job that was not claimed gets nil.
@@ -186,17 +187,12 @@ extension FleetStore {
     {
         let lostTokens = Dictionary(unanswered.map { ($0.identity, $0.token) }, uniquingKeysWith: max)
         let query = SQL.claim(
-            worker: owner.worker, epoch: owner.epoch,
             subsystems: requests.map { $0.job.type.subsystem }, keys: requests.map { $0.job.key },
             types: requests.map { $0.job.type.name }, payloads: requests.map { $0.payload },
-            replyTos: requests.map { $0.job.replyTo }, correlationIDs: requests.map { $0.job.correlationID },
-            subjects: requests.map { $0.job.subject }, traceparents: requests.map { $0.job.traceparent },
-            producers: requests.map { $0.job.producer }, attemptsMax: requests.map { $0.attemptsMax },
-            repeatable: requests.map { $0.isRepeatable }, backoffs: requests.map { $0.job.backoff?.description },
+            options: requests.map { $0.job.storedOptions }, producers: requests.map { $0.job.producer },
+            attemptsMax: requests.map { $0.attemptsMax }, repeatable: requests.map { $0.isRepeatable },
             publishedAts: requests.map { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) },
-            deadlines: requests.map { $0.job.deadline }, runs: requests.map { $0.job.run },
-            headers: requests.map { JobHeaders.text($0.job.headers) },
-            lostTokens: requests.map { lostTokens[$0.job.identity] })
+            lostTokens: requests.map { lostTokens[$0.job.identity] }, worker: owner.worker, epoch: owner.epoch)
         return Self.answers(to: requests, in: try await lockingJobs(query)) { try Self.claimed($0, $1.job) }
     }
 
@@ -231,7 +227,7 @@ extension FleetStore {
                 token: row.token, attempt: row.attempt, attemptsMax: row.attemptsMax, remaining: row.deadline,
                 age: row.age, crashes: row.crashes, hasSteps: row.hasSteps, run: row.run,
                 wait: row.waitUs.map { .microseconds($0) }, revisions: try row.revisions.map { try RawJSON($0) },
-                undoReason: row.undoReason, headers: JobHeaders.stored(row.headers)))
+                undoReason: row.undoReason, headers: JobHeaders.stored(row.headers), place: row.place))
     }
 
     /// Like ``classify(_:by:)``, but compares only the text of payloads.

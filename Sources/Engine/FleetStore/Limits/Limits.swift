@@ -174,7 +174,8 @@ extension FleetStore {
         let query = SQL.discardWaiting(
             subsystem: claim.identity.subsystem, key: claim.identity.key, token: claim.token, code: failure.code,
             message: failure.message)
-        return try await pool.execute(query)?.state != JobState.running.rawValue
+        let lock = SQL.lockJob(subsystem: claim.identity.subsystem, key: claim.identity.key)
+        return try await pool.execute(query.after(lock))?.state != JobState.running.rawValue
     }
 }
 
