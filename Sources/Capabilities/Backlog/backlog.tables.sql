@@ -148,3 +148,6 @@ create table gaia.backlog_clock (
     checked_group text not null default '',
     check_at timestamptz not null default '-infinity'
 ) with (fillfactor = 50);
+
+-- Numbers jobs in the order of their arrival, for gaia.backlog and for gaia.job_order.group_position.
+create sequence gaia.backlog_position;

@@ -14,23 +14,23 @@ with arrived as (
         @subjects::text[], @headers::text[]
     ) as given (subsystem, key, type, payload, reply_to, correlation_id, subject, headers)
 ), seen as (
-    select job.subsystem, job.key, job.type, state, attempt, finished_at, output, errors, worker, epoch, not_before,
+    select job.subsystem, job.key, job.type, state, attempt, finished_at, output, errors, worker, epoch, not_before, is_plain,
         arrived.reply_to, arrived.correlation_id,
         case
             when not gaia.has_same_envelope(job, arrived.type, arrived.subject, arrived.headers::jsonb) or case
                 when details_removed then not gaia.repeats_removed(job.type, erased, payload_hash, arrived.payload)
-                else coalesce(payload_hash <> gaia.text_hash(arrived.payload), job.payload <> arrived.payload) end
+                else not gaia.has_payload(job, arrived.payload) end
             then 'conflict'
             when state in ('succeeded', 'discarded', 'cancelled', 'indeterminate') then 'finished'
             when not gaia.epoch_lives(@worker, @epoch) then 'fenced'
-            when gaia.is_takeable(job) and gaia.backlog_allows(job.subsystem, job.key, group_name, @worker, @epoch) then 'takeable'
+            when gaia.is_claimable(job, @worker, @epoch) then 'takeable'
             when state = 'running' and not gaia.is_takeable(job) then 'running'
             -- The job waits for its time, for its turn in the backlog, or for the dispatcher to normalise its payload.
             else 'waiting'
         end as verdict
     from gaia.job join arrived using (subsystem, key)
     order by job.subsystem, job.key
-    for share of job
+    for no key update of job
 ), scheduled as (
     insert into gaia.scheduled_job as existing (subsystem, key, due_at, reason, worker, epoch)
     select subsystem, key, case verdict when 'running' then now() + gaia.from_ms(@recheck_ms::int8) else coalesce(not_before, now()) end,
@@ -59,7 +59,9 @@ with arrived as (
     on conflict do nothing
 )
 select subsystem, key, coalesce(verdict, case when gaia.epoch_lives(@worker, @epoch) then 'takeable' else 'fenced' end) as verdict,
-    seen.type, state, attempt, finished_at, output, gaia.result_error(errors)::text as error
+    seen.type, state, attempt, finished_at, output, gaia.result_error(errors)::text as error, (
+        select gaia.attach(array_agg(subsystem), array_agg(key))::text from seen
+        where is_plain and verdict in ('running', 'waiting') having count(*) > 0) as _attached
 from arrived left join seen using (subsystem, key);
 
 -- name: confirmClaim :count
@@ -71,18 +73,15 @@ where subsystem = @subsystem and key = @key and token = @token and state = 'runn
 -- name: discardWaiting :optional
 -- null: has_ended
 -- Discards a job if it is still in the wait with which this attempt has ended. There is no row if a later attempt has begun.
-with locked as materialized (
-    select subsystem, key, state, attempt, waits_for, ends_as from gaia.job
-    where subsystem = @subsystem and key = @key and token = @token
-    for no key update
-)
+-- Run it after `SQL.lockJob`, in the same transaction.
 select state, case when state = 'scheduled' and waits_for = 'step' and ends_as is null then gaia.end_job(
         subsystem, key, 'discarded', gaia.new_error('permanent', @code, @message) || jsonb_build_object('attempt', attempt)
     ) end as has_ended
-from locked;
+from gaia.job_by_key(@subsystem, @key) job, gaia.ending_of(job)
+where token = @token;
 
 -- name: lockClaims :count
--- Locks a whole batch before `SQL.deferEndings` changes a part of it. Otherwise that part would be locked out of the usual order.
+-- Locks a whole batch, before later statements read what is attached to its jobs, or change a part of it out of the usual order.
 select
 from (
     select * from unnest(@subsystems::text[], @keys::text[], @tokens::int8[]) as given (subsystem, key, token) order by subsystem, key
@@ -104,11 +103,12 @@ from (
     order by subsystem, key
     offset 0
 ) ending
-where gaia.defer_ending(subsystem, key, token, worker, epoch, state, error, output);
+where gaia.take_over_outcome(subsystem, key, token, worker, epoch, state, error, output);
 
 -- name: progress :count
 -- Stores the progress of running jobs, each only if the token still owns the job.
-update gaia.job set progress = report.document::jsonb || jsonb_build_object('at', gaia.time_text(now()))
+update gaia.job
+set progress = report.document::jsonb - case when job.erased then 'note' else '' end || jsonb_build_object('at', gaia.time_text(now()))
 from (
     select * from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @documents::text[]) as given (subsystem, key, token, document)
     order by subsystem, key
@@ -117,7 +117,7 @@ where job.subsystem = report.subsystem and job.key = report.key and job.token = 
 
 -- name: lastProgress :count
 -- Stores the last progress of attempts that have ended, for example in a wait. It follows `SQL.complete` in its transaction, which has
--- locked the jobs. They no longer run, so a late `SQL.progress` cannot replace it, and gaia.screen_attempt does not see it.
+-- locked the jobs. They no longer run, so a late `SQL.progress` cannot replace it.
 update gaia.job
 set progress = report.document::jsonb - case when job.erased then 'note' else '' end || jsonb_build_object('at', gaia.time_text(now()))
 from (
@@ -186,7 +186,7 @@ with seen as materialized (
     from seen
     where seen.verdict = 'waiting' and scheduled_job.subsystem = seen.subsystem and scheduled_job.key = seen.key
 ), sealed as (
-    update gaia.job set payload_hash = gaia.text_hash(job.payload)
+    update gaia.job set is_normalised = true, is_plain = false
     from seen
     where job.subsystem = seen.subsystem and job.key = seen.key and seen.verdict = 'ours' and seen.finished_at is null
     returning job.attempt
@@ -195,7 +195,7 @@ with seen as materialized (
         -- The worker that takes a backlog row removes it. If none has taken this job's row, the leader must publish the result and do so.
         gaia.end_job(
             @subsystem, @key, 'discarded', error,
-            publishes => exists (select from gaia.backlog_by_key(@subsystem, @key) where taken_at is null)) as has_ended
+            publishes => gaia.waits_for_pick(@subsystem, @key)) as has_ended
     from sealed, lateral (select @error::jsonb || jsonb_build_object('attempt', attempt, 'at', gaia.time_text(now()))) refusal (error)
 ), noted as (
     -- The message may repeat the job with a different reply address. Save the job's own address in gaia.waiter, so it gets the result too.
@@ -214,7 +214,7 @@ where seen.verdict = 'ours' and ended.has_ended is not false;
 
 -- name: jobSentAt :optional
 -- When an open job was stored, in milliseconds since 1970. Zero if it has begun its steps, which it must be able to finish or undo.
-select case when steps > 0 then 0 else (extract(epoch from created_at) * 1000)::int8 end as sent_at
+select case when gaia.has_recorded_work(job) then 0 else (extract(epoch from created_at) * 1000)::int8 end as sent_at
 from gaia.job where subsystem = @subsystem and key = @key and finished_at is null;
 
 -- name: awaitLimits :count

@@ -1,73 +1,34 @@
--- What else happens when a job is stored, changes its state, or is deleted. These are triggers, so that no statement can forget them.
+-- What else happens when a job changes its state, or is deleted. These are triggers, so that no statement can forget them.
 --
--- Most jobs belong to no run, are not called by another job, and succeed. No trigger fires for them. But PostgreSQL still prepares each
--- trigger's condition for every statement. So we have only one trigger for each event, and keep its condition short.
-
-create or replace function gaia.job_stored() returns trigger
-language plpgsql set enable_seqscan = off set jit = off as $$
-begin
-    -- If the job is for an erased person, we erase the signals that arrived before it, because they can contain that person's data.
-    if new.erased then
-        perform gaia.erase_steps(new);
-    end if;
-    if new.kept_as <> gaia.kept_as(new) then
-        perform gaia.refile_jobs(new.subsystem, array[new.key]);
-    end if;
-    if new.finished_at is not null and new.state <> 'succeeded' then
-        perform gaia.count_outcome(new.type, new.state);
-    elsif new.finished_at is null and gaia.run_cancel_reason(new.run, false) is not null then
-        -- The job's run is cancelled. We cannot cancel the job yet, because this transaction may still make it a clean-up job, which
-        -- must run anyway. So we ask the leader to decide after the commit.
-        perform gaia.wake_later(new.subsystem, new.key);
-    end if;
-    return null;
-end $$;
-create or replace trigger job_stored after insert on gaia.job
-for each row when (new.erased or new.run is not null or new.finished_at is not null) execute function gaia.job_stored();
+-- No trigger fires for a job that is stored, claimed and succeeds. But PostgreSQL still prepares a trigger's condition for every statement,
+-- so keep it short. Add no `before` trigger: it would make PostgreSQL lock each row once more.
 
 create or replace function gaia.job_changed() returns trigger
 language plpgsql set enable_seqscan = off set jit = off as $$
 declare
     has_ended constant boolean := new.finished_at is not null;
-    -- A worker's completion keeps the token. Every other way to end a running job raises it.
-    is_completion constant boolean := old.state = 'running' and new.token = old.token;
+    is_ending boolean := false;
 begin
-    -- A step's output can still be stored after the job was erased. Storing it always updates the job's row, so we erase the output here.
+    -- The attempt of an erased job can have written something that names the person.
     if new.erased then
-        perform gaia.erase_steps(new);
+        perform gaia.erase_records(new);
     end if;
-    -- The attempt that is ending began before a failover or a restore, so the database may have forgotten some of its steps. We flag the
-    -- job. If it runs again, it stops before each step that must not be repeated, until an operator confirms that the step did not run.
+    -- The attempt that is ending began before a failover or a restore, so the database may have forgotten what it has recorded.
     if old.state = 'running' and (new.token <> old.token or new.state not in ('running', 'succeeded'))
         and gaia.may_have_ended(old.token)
     then
-        update gaia.job set steps_doubted = true, undos_doubted = undos_doubted or gaia.may_have_lost_steps(old.token)
-        where subsystem = new.subsystem and key = new.key;
+        perform gaia.doubt_attempt(old);
     end if;
     if new.state = old.state then
         return null;
     end if;
 
-    -- Update the job's retention time if its new state has a different one, or if it has ended and no retention time runs for it yet.
-    if new.kept_as <> gaia.kept_as(new) or has_ended and new.kept_from is null then
-        perform gaia.refile_jobs(new.subsystem, array[new.key]);
+    if not new.is_plain then
+        perform gaia.state_changed(old, new);
+        is_ending := (select ends_as is not null from gaia.ending_of(new));
     end if;
-    -- A job of a group has ended without success. Remember its place in the group, so that a retry can put it there again.
-    if has_ended and new.state <> 'succeeded' and new.group_name is not null then
-        update gaia.job set group_position = backlog.position from gaia.backlog
-        where job.subsystem = new.subsystem and job.key = new.key and backlog.subsystem = new.subsystem and backlog.key = new.key;
-    end if;
-    -- The job has ended, so we wake the jobs that called it, and withdraw its waits. A caller may also be waiting to stop a job that was
-    -- indeterminate.
-    if (has_ended or old.state = 'indeterminate') and (new.is_called or new.steps > 0 and new.state <> 'succeeded') then
-        perform gaia.wake_relatives(new);
-    end if;
-    -- The job has ended or was restarted, so we have the leader check its dependents. `SQL.succeed` and `SQL.complete` do so themselves.
-    if has_ended <> (old.finished_at is not null) and not is_completion then
-        perform gaia.wake_workflow(new.subsystem, new.key);
-    end if;
-    if new.state in ('discarded', 'indeterminate') or old.state = 'indeterminate' or new.ends_as is not null then
-        perform gaia.note_failure(new, old.state);
+    if new.state in ('discarded', 'indeterminate') or old.state = 'indeterminate' or is_ending then
+        perform gaia.note_failure(new, old.state, is_ending);
     end if;
     if gaia.output_error(new.state, new.errors) is not null then
         insert into gaia.missing_output (subsystem, key, type) values (new.subsystem, new.key, left(new.type, 120))
@@ -85,29 +46,57 @@ begin
     end if;
     return null;
 end $$;
--- We cannot use "after update of state". An erasure changes the state inside another trigger, and that form would not fire for it.
+-- A completion tells the capabilities about a whole batch of successes at once: see gaia.attempts_ended.
 create or replace trigger job_changed after update on gaia.job
 for each row when (new.erased or case old.state
-    when 'running' then new.token <> old.token
-        or new.state <> 'running' and (new.state <> 'succeeded' or new.is_called or new.kept_from is null or new.output is null)
+    when 'running' then new.token <> old.token or new.state <> 'running' and (new.state <> 'succeeded' or new.output is null)
     else new.state <> old.state and coalesce(old.finished_at, new.finished_at) is not null end)
 execute function gaia.job_changed();
 
--- Deletes the steps and the log of deleted jobs, so that the next job with the same key does not get them. Retention deletes thousands
--- of jobs at a time, so this runs once for each statement.
+-- Deletes what belongs to deleted jobs, so that the next job with the same key does not get it. Retention deletes thousands of jobs at a
+-- time, so this runs once for each statement.
 create or replace function gaia.jobs_deleted() returns trigger
-language plpgsql set enable_seqscan = off set jit = off as $$
+language plpgsql set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan as $$
 declare
-    batch record;
+    batch pg_catalog.record;
 begin
     for batch in
-        select subsystem, array_agg(key) as keys, array_agg(key) filter (where steps > 0) as keys_with_steps from gone group by subsystem
+        select subsystem, array_agg(key) as keys, array_agg(key) filter (where not is_plain) as attached,
+            array_agg(created_at) as times
+        from gone group by subsystem
     loop
-        delete from gaia.step where key = any (batch.keys_with_steps) and subsystem = batch.subsystem;
+        perform gaia.unlist_jobs(batch.subsystem, batch.keys, batch.times);
         delete from gaia.job_log where key = any (batch.keys) and subsystem = batch.subsystem;
         delete from gaia.missing_output where key = any (batch.keys) and subsystem = batch.subsystem;
+        continue when batch.attached is null;
+        delete from gaia.job_deadline where key = any (batch.attached) and subsystem = batch.subsystem;
+        delete from gaia.job_revision where key = any (batch.attached) and subsystem = batch.subsystem;
+        delete from gaia.job_people where key = any (batch.attached) and subsystem = batch.subsystem;
+        perform gaia.detach_jobs(batch.subsystem, batch.attached);
     end loop;
     return null;
 end $$;
 create or replace trigger jobs_deleted after delete on gaia.job referencing old table as gone
 for each statement execute function gaia.jobs_deleted();
+
+-- Takes deleted jobs out of gaia.job_batch. `times` has their created_at. We skip a row that another transaction has locked.
+create or replace function gaia.unlist_jobs(the_subsystem text, the_keys text[], times timestamptz[]) returns void
+language plpgsql as $$
+begin
+    with gone as materialized (
+        select created_at, array_agg(key) as keys from unnest(the_keys, times) as job (key, created_at) group by created_at
+    ), shared as materialized (
+        select locked.ctid as place, array(select unnest(locked.keys) except select unnest(gone.keys)) as rest,
+            cardinality(locked.keys) as size
+        from gone, lateral (
+            select ctid, keys from gaia.job_batch
+            where not is_single and created_at = gone.created_at and subsystem = the_subsystem for update skip locked) locked
+    ), shortened as (
+        update gaia.job_batch set keys = rest from shared where job_batch.ctid = place and cardinality(rest) between 1 and size - 1
+    )
+    delete from gaia.job_batch
+    where ctid = any (array(select place from shared where rest = '{}') || array(
+        select locked.ctid from unnest(the_keys, times) as job (key, created_at), lateral (
+            select ctid from gaia.job_batch
+            where is_single and created_at = job.created_at and hash = gaia.key_hash(the_subsystem, job.key) for update skip locked) locked));
+end $$;

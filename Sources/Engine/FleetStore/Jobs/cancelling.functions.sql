@@ -11,6 +11,8 @@ language plpgsql as $$
 #variable_conflict use_variable
 declare
     locked gaia.job;
+    ends_as pg_catalog.text;
+    is_undoing boolean := false;
     answer pg_catalog.text;
     has_taken_effect boolean := false;
 begin
@@ -23,17 +25,18 @@ begin
     -- A bulk action may have cancelled the job already. If that action is taken back, this decision must still stand.
     update gaia.cancellation request set has_others = true
     where is_decision and request.subsystem = the_subsystem and request.key = the_key and request.bulk_action is not null;
-    if locked.is_undoing then
+    if not locked.is_plain then
+        select ending.ends_as, ending.is_undoing into ends_as, is_undoing from gaia.ending_of(locked) ending;
+    end if;
+    if is_undoing then
         -- The job winds down already. We only note a decision, so that a retry of its run leaves it alone.
         answer := 'requested';
-        if locked.ends_as <> 'cancelled' or not is_decision then
+        if ends_as <> 'cancelled' or not is_decision then
             return answer;
         end if;
-    elsif locked.finished_at is not null or locked.ends_as is not null then
+    elsif locked.finished_at is not null or ends_as is not null then
         -- A job that has failed keeps its steps for a retry. To cancel it means to give it up, so that they are undone.
-        if not (gaia.has_skipped_step(locked) or is_decision and not locked.is_dropped
-            and (coalesce(locked.ends_as, locked.state) = 'discarded' or locked.state = 'indeterminate' and locked.steps_started > 0)
-            and gaia.needs_undo(locked)) then
+        if locked.is_plain or not gaia.can_give_up(locked, is_decision) then
             return 'finished';
         end if;
     end if;
@@ -45,7 +48,7 @@ begin
     end if;
     if is_decision or answer <> 'cancelled' then
         insert into gaia.cancellation as earlier (subsystem, key, reason, is_decision, ended_job)
-        values (the_subsystem, the_key, the_reason, is_decision, has_taken_effect or locked.is_undoing is true)
+        values (the_subsystem, the_key, the_reason, is_decision, has_taken_effect or is_undoing)
         on conflict on constraint cancellation_pkey do update
         set is_decision = earlier.is_decision or excluded.is_decision, ended_job = excluded.ended_job
         where excluded.is_decision > earlier.is_decision or excluded.ended_job > earlier.ended_job;
@@ -72,6 +75,18 @@ drop trigger if exists notify on gaia.cancellation;
 create constraint trigger notify after insert or update of requested_at on gaia.cancellation initially deferred
 for each row execute function gaia.notify_at_commit('gaia_control');
 
-drop trigger if exists notify on gaia.run_cancellation;
-create constraint trigger notify after insert or update of includes_cleanup on gaia.run_cancellation initially deferred
-for each row execute function gaia.notify_at_commit('gaia_control');
+-- The short claim does not read gaia.cancellation. So the key of each request that may still have to stop its job is noted.
+create or replace function gaia.note_cancelled_key() returns trigger
+language plpgsql set enable_seqscan = off set jit = off as $$
+begin
+    if tg_op = 'DELETE' then
+        delete from gaia.noted_key where hash = gaia.key_hash(old.subsystem, old.key) and reason = 'cancelled';
+    else
+        insert into gaia.noted_key (hash, reason) values (gaia.key_hash(new.subsystem, new.key), 'cancelled') on conflict do nothing;
+    end if;
+    return null;
+end $$;
+create or replace trigger note_key after insert or update of ended_job on gaia.cancellation
+for each row when (not new.ended_job) execute function gaia.note_cancelled_key();
+create or replace trigger forget_key after delete on gaia.cancellation
+for each row execute function gaia.note_cancelled_key();

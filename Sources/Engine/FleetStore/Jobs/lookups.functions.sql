@@ -21,21 +21,6 @@ language sql stable as $$ select * from gaia.job where subsystem = the_subsystem
 create or replace function gaia.job_named(name text) returns setof gaia.job
 language sql stable as $$ select * from gaia.job_by_key(split_part(name, '/', 1), substr(name, strpos(name, '/') + 1)) $$;
 
--- Returns the job that has enqueued or called this one, unless retention has deleted it. A newer job with its key does not count.
-create or replace function gaia.parent_of(child gaia.job) returns setof gaia.job
-language sql stable as $$
-    select * from gaia.job_by_key(child.parent_subsystem, child.parent_key) where created_at = child.parent_created_at
-$$;
-
--- Returns the jobs that this job has created, by enqueueing or calling them.
-create or replace function gaia.children_of(parent gaia.job) returns setof gaia.job
-language sql stable as $$
-    select * from gaia.job
-    where parent_subsystem || '/' || parent_key = parent.subsystem || '/' || parent.key and parent_key is not null
-      and parent_created_at = parent.created_at
-    offset 0
-$$;
-
 -- Returns the ctids of the given jobs, so that an update or a delete can address their rows directly. The caller must have locked the jobs.
 create or replace function gaia.places_of_jobs(the_subsystem text, keys text[]) returns tid[]
 language plpgsql stable as $$
@@ -52,5 +37,15 @@ language sql stable as $$ select * from gaia.cancellation where subsystem = the_
 create or replace function gaia.key_hash(the_subsystem text, the_key text) returns bigint
 language sql immutable as $$ select hashtextextended(the_key, hashtext(the_subsystem)) $$;
 
-create or replace function gaia.used_key_of(the_subsystem text, the_key text) returns setof gaia.used_key
-language sql stable as $$ select * from gaia.used_key where hash = gaia.key_hash(the_subsystem, the_key) offset 0 $$;
+-- The functions with the names gaia.job_…_of return exactly one row. If the job has none in that table, the row has the defaults.
+create or replace function gaia.job_deadline_of(the_subsystem text, the_key text) returns setof gaia.job_deadline
+language sql stable as $$
+    select the_subsystem, the_key, deadline, deadline_at, expires_at, start_by
+    from (select) job left join (select * from gaia.job_deadline where key = the_key and subsystem = the_subsystem offset 0) stored on true
+$$;
+
+create or replace function gaia.job_revision_of(the_subsystem text, the_key text) returns setof gaia.job_revision
+language sql stable as $$
+    select the_subsystem, the_key, revisions, keeps_key is true
+    from (select) job left join (select * from gaia.job_revision where key = the_key and subsystem = the_subsystem offset 0) stored on true
+$$;

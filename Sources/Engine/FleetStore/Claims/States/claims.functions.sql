@@ -1,213 +1,175 @@
--- What a claim writes into a stored job. If the job has lost its worker, rescue.functions.sql applies first.
+-- The general claim: what it writes into a stored job, and how a batch of messages gets there. If a job has lost its worker,
+-- rescue.functions.sql applies first. `SQL.claimNew` is the short claim, and must write the same into a new plain job.
 
--- Tokens must rise from one job of a group to the next. So each claim of a job with a group gets a higher token than the one returned here.
-create or replace function gaia.group_token(the_subsystem text) returns bigint
-language plpgsql stable as $$
-begin
-    return (select token from gaia.backlog_clock where subsystem = the_subsystem);
-end $$;
-
--- Computes the columns that a claim writes into a stored job. Usually the job becomes 'running'. It gets a final state instead if it is
--- cancelled, is out of time, or cannot safely run again after its worker was lost.
--- If such a job cannot end at once, it becomes 'queued' with that error, and the caller must pass it to gaia.end_unclaimed.
+-- Decides the claim of a job. If `state` is 'running', an attempt starts. Otherwise the job ends in that state with `error`, because it is
+-- cancelled, is out of time, or cannot safely run again after its worker was lost. `errors` are the job's errors without that one.
 -- Keep this function one stable SQL statement, so that PostgreSQL can inline it.
-create or replace function gaia.claim_of(
-    job gaia.job, the_worker bigint, the_epoch integer, lowest_token bigint, type_attempts_max integer, is_repeatable boolean)
+create or replace function gaia.claim_of(job gaia.job, the_worker bigint, the_epoch integer)
 returns table (
-    state text, attempt integer, attempts_max integer, token bigint, worker bigint, epoch integer, claimed_at timestamptz,
-    due_at timestamptz, not_before timestamptz, message_seen_at timestamptz, repeatable boolean, crashes smallint,
-    finished_at timestamptz, errors jsonb, queued_at timestamptz, started_at timestamptz, aged_from timestamptz, deadline_at timestamptz,
-    expires_at timestamptz, steps_doubted boolean, undos_doubted boolean)
+    state text, error jsonb, errors jsonb, attempt integer, crashes smallint, lowest_token bigint, deadline_at timestamptz,
+    starts_deadline boolean, has_steps boolean, run text, revisions jsonb, undo_reason text)
 language sql stable as $$
-    select
-        case when is_postponed then 'queued' else outcome.state end as state,
-        (freed).attempt + starts::integer as attempt,
-        case job.attempts_max when 0 then type_attempts_max else job.attempts_max end as attempts_max,
-        greatest(job.token + 1, lowest_token, case when job.group_name is not null then gaia.group_token(job.subsystem) + 1 end) as token,
-        the_worker, the_epoch, now() as claimed_at,
-        coalesce(job.due_at, case when job.claimed_at is null then job.not_before end) as due_at,
-        null::timestamptz as not_before, null::timestamptz as message_seen_at, is_repeatable, (freed).crashes,
-        case when not (starts or is_postponed) then now() end as finished_at, outcome.errors,
-        case when has_started or job.retried_at is null and job.queued_at is not null then job.queued_at
-            else least(greatest(job.created_at, job.retried_at, coalesce(job.due_at, job.not_before)), now()) end as queued_at,
-        case when has_started then job.started_at else now() end as started_at,
-        coalesce(job.aged_from, now()) as aged_from,
-        coalesce(job.deadline_at, new_deadline) as deadline_at,
-        coalesce(new_deadline, job.expires_at) as expires_at,
-        steps_doubted, undos_doubted
+    select case when has_ended then (freed).state when obstacle is null then 'running'
+            else case obstacle ->> 'kind' when 'unsafe' then 'indeterminate' when 'cancelled' then 'cancelled' else 'discarded' end end,
+        case when has_ended then (freed).errors -> -1 when obstacle is not null then obstacle || gaia.attempt_note((freed).attempt) end,
+        case when has_ended then job.errors else (freed).errors end,
+        (freed).attempt + starts::integer, (freed).crashes, lowest_token,
+        coalesce(deadline_at, case when starts then now() + deadline end), starts and deadline_at is null and deadline is not null,
+        has_steps is true, run, revisions, undo_reason
     from (
         select
             -- If the job is still 'running' under an earlier claim, we take it away from that claim first.
             case when job.state = 'running' then gaia.without_owner(job, job.worker = the_worker and job.epoch = the_epoch)
                 else job end as freed,
-            -- The trigger job_changed would set these two as well, but only after the claim and gaia.end_unclaimed have needed them.
-            job.steps_doubted or case when job.state = 'running' then gaia.may_have_ended(job.token) else false end as steps_doubted,
-            job.undos_doubted or case when job.state = 'running' then gaia.may_have_lost_steps(job.token) else false end as undos_doubted,
-            -- Why the job must not run, or null. 'step': an earlier attempt has begun a step that must not be repeated.
-            case when job.steps_started > 0 then 'step'
-                when job.steps > 0 and gaia.unknown_step(job.subsystem, job.key) is not null then 'unknown-step'
-                when not job.is_undoing and (
-                    exists (select from gaia.cancellation_by_key(job.subsystem, job.key))
-                    or gaia.run_cancel_reason(job.run, job.is_cleanup) is not null) then 'cancelled'
-                when job.deadline_at <= now() then 'deadline'
-                when job.expires_at <= now() and gaia.can_expire(job) then 'expired' end as obstacle
+            -- Why the job must not run, or null.
+            case when refusal is not null then refusal
+                when undo_reason is null and coalesce(request.reason, cancel_reason) is not null
+                    then gaia.new_error('cancelled', 'cancelled', coalesce(request.reason, cancel_reason))
+                when deadline_at <= now() then gaia.error_of('deadline')
+                when expires_at <= now() and gaia.can_expire(job, deadline_at) then gaia.error_of('expired') end as obstacle,
+            case when not is_ending then deadline end as deadline, deadline_at, lowest_token, has_steps, run, revisions, undo_reason
+        from (select) one
+        left join gaia.cancellation_by_key(job.subsystem, job.key) request on true
+        left join (
+            select terms.*, deadline, deadline_at, expires_at, revisions
+            from gaia.terms_of_start(job) terms, gaia.job_deadline_of(job.subsystem, job.key), gaia.job_revision_of(job.subsystem, job.key)
+            where not job.is_plain offset 0) attached on true
         offset 0
     ) checked,
-    lateral (select (freed).finished_at is not null as has_ended, (freed).finished_at is null and obstacle is null as starts) verdict,
-    lateral (
-        select case when has_ended then (freed).state
-                when obstacle in ('step', 'unknown-step') then 'indeterminate'
-                when obstacle = 'cancelled' then 'cancelled'
-                when obstacle in ('deadline', 'expired') then 'discarded'
-                else 'running' end as state,
-            case when has_ended or obstacle is null then (freed).errors
-                else gaia.with_error((freed).errors, gaia.error_of(job.subsystem, job.key, obstacle, (freed).attempt, null, job.run))
-                end as errors
-    ) outcome,
-    lateral (
-        select case when job.steps = 0 and not steps_doubted or outcome.state in ('running', 'indeterminate') then false
-            else (gaia.ending_needs(job, outcome.state, outcome.errors -> -1, false)).must_wait end as is_postponed
-    ) ending,
-    lateral (
-        -- has_started: the job has had an attempt since it was stored, or since an operator last ran it again.
-        select job.started_at >= coalesce(job.retried_at, '-infinity') as has_started,
-            case when starts and job.deadline_at is null and job.ends_as is null then now() + job.deadline end as new_deadline
-    ) timing
+    lateral (select (freed).finished_at is not null as has_ended, (freed).finished_at is null and obstacle is null as starts) verdict
 $$;
 
--- Passes the ending that a claim has found to gaia.end_job: see gaia.claim_of. The job then waits, so the worker does not get it.
-create or replace function gaia.end_unclaimed(the_subsystem text, the_key text) returns boolean
-language plpgsql as $$
-declare
-    error constant pg_catalog.jsonb := (select errors -> -1 from gaia.job where subsystem = the_subsystem and key = the_key);
-begin
-    update gaia.job set errors = errors - (-1) where subsystem = the_subsystem and key = the_key;
-    return gaia.end_job(the_subsystem, the_key, case error ->> 'kind' when 'cancelled' then 'cancelled' else 'discarded' end, error);
-end $$;
-
--- About how much a remote worker gets for a job. The 100 bytes are for the name, the kind and the state of a step.
-create or replace function gaia.claim_bytes(job gaia.job) returns bigint
-language sql immutable as $$ select octet_length(job.payload) + job.step_bytes + 100 * job.steps $$;
-
--- Claims jobs for remote workers, which take them from the backlog. Each job whose backlog row is 'taken' is claimed for the epoch in that
--- row. Returns the keys of the jobs that now run in those epochs, in the given order. Repeating the call changes nothing.
--- The other jobs have ended, cannot start, or are locked. The caller must hand back or remove their backlog rows.
--- - attempts_max: the default if neither the job nor its row in gaia.job_type has one.
--- - repeatable: false if no job of the subsystem can be repeated.
--- - bytes_max: if the jobs together have this gaia.claim_bytes or more, we claim none of them, and return null.
-create or replace function gaia.claim_taken(
-    the_subsystem text, keys text[], attempts_max integer default 10, repeatable boolean default true, bytes_max bigint default null)
-returns text[]
-language plpgsql as $$
+-- Claims jobs that an earlier statement has locked, and has found to be claimable. Each array has one element for each job.
+-- Returns the jobs that run now, and those that have ended instead. A job that must wind down before it ends is not returned.
+-- - places: the ctids of the jobs. The returned `place` is the new one, and null unless the job is plain: see `SQL.succeed`.
+-- - type_attempts: the type's default for the most attempts.
+create or replace function gaia.claim_locked(
+    places tid[], workers bigint[], epochs integer[], releases text[], type_attempts integer[], are_repeatable boolean[], are_alone boolean[])
+returns setof gaia.claimed_job
+language plpgsql strict rows 10 as $$
 #variable_conflict use_column
 declare
-    lowest_token constant bigint := (select token from gaia.current_floor);
-    -- Its arrays have one element for each job that we have locked.
-    locked record;
-    running text[];
-    postponed text[];
+    token_floor constant bigint := (select token from gaia.current_floor);
+    doubted gaia.job[];
+    names pg_catalog.text[];
+    claimed gaia.claimed_job[];
+    is_any_postponed boolean;
 begin
-    select array_agg(given.key) as keys, array_agg(row_id) as row_ids, array_agg(entry.worker) as workers, array_agg(entry.epoch) as epochs,
-        array_agg(owner.release) as releases, array_agg(entry.must_run_alone) as are_alone,
-        array_agg(coalesce(declared.attempts_max, claim_taken.attempts_max, 10)) as attempts_max,
-        array_agg(claim_taken.repeatable is not false and declared.repeatable is not false) as are_repeatable, array_agg(way) as ways,
-        sum(bytes) as bytes,
-        array_agg(given.key) filter (where case when needs_grants then
-            strpos(concat(declared.schema, owner.types ->> entry.type), '"gaia-') > 0 end) as marked_keys
-    into locked
-    from unnest(keys) as given (key)
-    cross join lateral (
-        select state, worker, epoch, type, must_run_alone from gaia.backlog where subsystem = the_subsystem and key = given.key offset 0
-    ) entry
-    cross join lateral (
-        select release, types from gaia.worker where id = entry.worker and epoch = entry.epoch and state <> 'gone' offset 0) owner
-    cross join lateral (
-        select ctid as row_id, case when state = 'running' and worker = entry.worker and epoch = entry.epoch then 'own'
-            when state = 'queued' and steps = 0 and num_nonnulls(
-                    claimed_at, started_at, retried_at, not_before, deadline, deadline_at, expires_at, run, group_name) = 0
-                and not exists (select from gaia.cancellation where subsystem = the_subsystem and key = given.key offset 0) then 'plain'
-            else 'other' end as way, gaia.claim_bytes(job) as bytes,
-            -- A job that has begun its steps must be able to finish or undo them.
-            state <> 'running' and steps = 0 and not steps_doubted and ends_as is null
-                and coalesce(sender, producer) ^@ any (array['gaia http ', 'sql ']) as needs_grants
-        from gaia.job
-        where subsystem = the_subsystem and key = given.key
-          and (gaia.is_takeable(job) or state = 'running' and worker = entry.worker and epoch = entry.epoch)
-        for no key update skip locked) stored
-    left join lateral (select attempts_max, repeatable, schema from gaia.job_type where name = entry.type offset 0) declared on true
-    where entry.state = 'taken';
-    if locked.bytes >= bytes_max then
-        return null;
+    -- A failover may have lost what the job's last attempt has recorded. The trigger job_changed would note that too late for this claim.
+    select array_agg(job) into doubted from gaia.job
+    where ctid = any (places) and case when state = 'running' then gaia.may_have_ended(token) else false end;
+    if doubted is not null then
+        names := array(select (select subsystem || '/' || key from gaia.job where ctid = place) from unnest(places) place);
+        perform gaia.doubt_attempt(job) from unnest(doubted) job;
+        places := array(
+            select (select ctid from gaia.job where subsystem = split_part(name, '/', 1) and key = substr(name, strpos(name, '/') + 1))
+            from unnest(names) name);
     end if;
-    if locked.marked_keys is not null then
-        if (select bool_or(gaia.discard_ungranted(job, array_remove(array[declared.schema, owner.types ->> job.type], null)))
-            from unnest(locked.marked_keys) as marked (key)
-            cross join lateral gaia.job_by_key(the_subsystem, marked.key) job
-            left join lateral (select schema from gaia.job_type where name = job.type offset 0) declared on true
-            cross join lateral (
-                select types from gaia.worker where id = locked.workers[array_position(locked.keys, marked.key)] offset 0) owner)
-        then
-            return gaia.claim_taken(the_subsystem, keys, claim_taken.attempts_max, claim_taken.repeatable, bytes_max);
-        end if;
-    end if;
-
-    -- Most claims are the first of a job that nothing can stop. For those, this writes the same as gaia.claim_of, at half the cost.
-    if 'plain' = any (locked.ways) then
+    with decided as materialized (
+        select given.*, claim.*, job.subsystem, job.key, job.started_at >= coalesce(job.retried_at, '-infinity') as has_started,
+            case when has_steps and claim.state in ('discarded', 'cancelled') then gaia.must_wait_to_end(job, claim.state, claim.error)
+                else false end as is_postponed
+        from (select unnest(places), unnest(workers), unnest(epochs), unnest(releases), unnest(type_attempts), unnest(are_repeatable),
+            unnest(are_alone)) given (place, worker, epoch, release, attempts_max, repeatable, alone),
+            lateral (select * from gaia.job where ctid = given.place offset 0) job, gaia.claim_of(job, given.worker, given.epoch) claim
+    ), deadlines as (
+        update gaia.job_deadline set deadline_at = now() + deadline, expires_at = now() + deadline
+        where ctid = any (array(
+            select (select ctid from gaia.job_deadline where key = decided.key and subsystem = decided.subsystem)
+            from decided where starts_deadline))
+    ), written as (
         update gaia.job
-        set state = 'running', attempt = attempt + 1, token = greatest(token + 1, lowest_token), worker = given.worker, epoch = given.epoch,
-            attempts_max = case job.attempts_max when 0 then given.attempts_max else job.attempts_max end, repeatable = given.repeatable,
-            claimed_at = now(), started_at = now(), aged_from = coalesce(aged_from, now()), message_seen_at = null,
-            queued_at = coalesce(queued_at, least(greatest(created_at, due_at), now())),
-            alone = given.alone, waits_for = null, release = given.release
-        from unnest(
-                locked.row_ids, locked.ways, locked.workers, locked.epochs, locked.releases, locked.are_alone, locked.attempts_max,
-                locked.are_repeatable)
-            as given (row_id, way, worker, epoch, release, alone, attempts_max, repeatable)
-        where job.ctid = given.row_id and way = 'plain';
-    end if;
-    if 'other' <> all (locked.ways) is not false then
-        return coalesce(locked.keys, '{}');
-    end if;
-    with given as materialized (
-        select * from unnest(
-                locked.keys, locked.row_ids, locked.ways, locked.workers, locked.epochs, locked.releases, locked.are_alone,
-                locked.attempts_max, locked.are_repeatable)
-            with ordinality as given (key, row_id, way, worker, epoch, release, alone, attempts_max, repeatable, number)
-    ), claimed as (
-        update gaia.job
-        set (state, attempt, attempts_max, token, worker, epoch, claimed_at, due_at, not_before, message_seen_at, repeatable, crashes,
-            finished_at, errors, queued_at, started_at, aged_from, deadline_at, expires_at, steps_doubted, undos_doubted) = (
-                select * from gaia.claim_of(job, given.worker, given.epoch, lowest_token, given.attempts_max, given.repeatable)),
-            alone = given.alone, waits_for = null, release = given.release
-        from given
-        where job.ctid = given.row_id and way = 'other'
-        returning given.number, job.key, job.state
+        set state = case when is_postponed then 'queued' else decided.state end, attempt = decided.attempt, crashes = decided.crashes,
+            errors = case when is_postponed or error is null then decided.errors else gaia.with_error(decided.errors, error) end,
+            finished_at = case when decided.state <> 'running' and not is_postponed then now() end,
+            token = greatest(job.token + 1, token_floor, lowest_token), worker = decided.worker, epoch = decided.epoch,
+            release = decided.release, repeatable = decided.repeatable, alone = decided.alone,
+            attempts_max = case job.attempts_max when 0 then decided.attempts_max else job.attempts_max end,
+            waits_for = null, not_before = null, message_seen_at = null, claimed_at = now(), aged_from = coalesce(aged_from, now()),
+            due_at = coalesce(due_at, case when claimed_at is null then not_before end),
+            -- has_started: the job has had an attempt since it was stored, or since an operator last ran it again.
+            started_at = case when has_started then started_at else now() end,
+            queued_at = case when has_started or retried_at is null and queued_at is not null then queued_at
+                else least(greatest(created_at, retried_at, coalesce(due_at, not_before)), now()) end
+        from decided where job.ctid = decided.place
+        returning is_postponed, row(
+            job.subsystem, job.key, decided.state, job.attempt, job.attempts_max, token, job.crashes, finished_at, error, deadline_at,
+            aged_from, gaia.first_wait(created_at, queued_at, started_at, claimed_at), headers, has_steps, run, revisions, undo_reason,
+            case when is_plain then job.ctid end)::gaia.claimed_job as job
     )
-    select array_agg(key order by number) filter (where state = 'running'), array_agg(key) filter (where state = 'queued')
-    into running, postponed
-    from (select number, key, state from claimed union all select number, key, 'running' from given where way <> 'other') owned;
-    if postponed is not null then
-        perform gaia.end_unclaimed(the_subsystem, key) from unnest(postponed) key;
+    select array_agg(job), bool_or(is_postponed) into claimed, is_any_postponed from written;
+    if is_any_postponed then
+        perform gaia.end_job(subsystem, key, state, error) from unnest(claimed) where state <> 'running' and finished_at is null;
     end if;
-    return coalesce(running, '{}');
+    return query select * from unnest(claimed) where state = 'running' or finished_at is not null;
 end $$;
 
--- Like `SQL.succeed`, for running jobs without steps that the caller has locked. It takes their ctids, and skips a null.
-create or replace function gaia.succeed_locked(row_ids tid[], outputs text[])
-returns table (
-    subsystem text, key text, type text, attempt integer, attempts_max integer, reply_to text, correlation_id text, subject text,
-    traceparent text, aged_from timestamptz, claimed_at timestamptz, finished_at timestamptz, wait_us bigint, has_dependents boolean)
+-- Whether this epoch can claim a job now. The function is volatile, so that it sees what was committed while its caller waited for the
+-- job's lock.
+create or replace function gaia.is_claimable(job gaia.job, the_worker bigint, the_epoch integer) returns boolean
 language plpgsql as $$
-#variable_conflict use_column
 begin
-    return query
-    update gaia.job
-    set state = 'succeeded', output = given.output, finished_at = now()
-    from unnest(row_ids, outputs) as given (row_id, output)
-    where job.ctid = given.row_id
-    returning subsystem, key, type, attempt, attempts_max, reply_to::text, correlation_id::text, subject::text, traceparent::text,
-        aged_from, claimed_at, finished_at, gaia.first_wait(created_at, queued_at, started_at, claimed_at),
-        case when exists (
-            select from gaia.dependency where upstream_subsystem || '/' || upstream_key = job.subsystem || '/' || job.key offset 0)
-            then gaia.wake_dependents(subsystem, key) end;
+    if job.is_plain or gaia.is_takeable(job) is not true then
+        return gaia.is_takeable(job);
+    end if;
+    return (select is_allowed from gaia.can_start(job, the_worker, the_epoch));
+end $$;
+
+-- Stores and claims the jobs of a batch of messages: see `SQL.claim`. Each array has one element for each job.
+create or replace function gaia.claim_arrivals(
+    the_worker bigint, the_epoch integer, jobs gaia.new_job[], type_attempts integer[], are_repeatable boolean[], lost_tokens bigint[])
+returns setof gaia.claimed_job
+language plpgsql strict rows 10 as $$
+#variable_conflict use_column
+declare
+    inserted pg_catalog.record;
+    places pg_catalog.tid[];
+    chosen pg_catalog.record;
+begin
+    select array_agg(gaia.key_hash(subsystem, key)) as hashes, array_agg(subsystem) filter (where finished_at is not null) as subsystems,
+        array_agg(key) filter (where finished_at is not null) as keys
+    into inserted from gaia.insert_jobs(jobs, locks_stored => true);
+    -- We hold these locks already, unless another transaction has stored the job since gaia.insert_jobs looked for it.
+    places := array(
+        select (select ctid from gaia.job where subsystem = given.subsystem and key = given.key for no key update skip locked)
+        from unnest(jobs) given);
+    with claimable as materialized (
+        select given.*, job.subsystem, job.key, job.reply_to, coalesce(job.correlation_id, job.key) as reply_id,
+            (arrived).options ->> 'reply_to' as new_reply_to, coalesce((arrived).options ->> 'correlation_id', job.key) as new_reply_id
+        from (select unnest(places), unnest(jobs), unnest(type_attempts), unnest(are_repeatable), unnest(lost_tokens))
+            given (place, arrived, attempts_max, repeatable, lost_token),
+            lateral (select * from gaia.job where ctid = given.place offset 0) job
+        where (job.state = 'running' and job.worker = the_worker and job.epoch = the_epoch and job.token = lost_token
+            or gaia.is_takeable(job))
+          -- An erasure can have changed the payload of a job that we have just stored.
+          and (gaia.has_payload(job, (arrived).payload) or job.erased and gaia.key_hash(job.subsystem, job.key) = any (inserted.hashes))
+          and gaia.has_same_envelope(job, (arrived).type, (arrived).options ->> 'subject', (arrived).options -> 'headers')
+          and (job.is_plain or (select is_allowed from gaia.can_start(job, the_worker, the_epoch)))
+    ), replies as (
+        -- The delivery that claims a stored job can name a different reply queue than the job does. We store both queues as waiters, so
+        -- that both get the result, whichever delivery or attempt finishes the job.
+        insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
+        select subsystem, key, queue, id from claimable, lateral (values (new_reply_to, new_reply_id), (reply_to, reply_id)) reply (queue, id)
+        where (new_reply_to, new_reply_id) is distinct from (reply_to, reply_id) and queue is not null
+        order by subsystem, key, queue, id
+        on conflict do nothing
+        returning subsystem, key
+    )
+    select array_agg(place) as places, array_agg(attempts_max) as attempts_max, array_agg(repeatable) as repeatable,
+        array[count(*)::integer] as size, array(select subsystem from replies) as subsystems, array(select key from replies) as keys
+    into chosen from claimable;
+    return query select * from gaia.claim_locked(
+        chosen.places, array_fill(the_worker, chosen.size), array_fill(the_epoch, chosen.size),
+        array_fill((select release from gaia.worker where id = the_worker), chosen.size), chosen.attempts_max, chosen.repeatable,
+        array_fill(false, chosen.size));
+    if chosen.keys <> '{}' then
+        perform gaia.attach(chosen.subsystems, chosen.keys);
+    end if;
+    -- A new job for an erased person has ended already.
+    if inserted.keys is not null then
+        return query
+        select job.subsystem, job.key, state::text, attempt, attempts_max, token, crashes, finished_at, errors -> -1, null::timestamptz,
+            now(), null::bigint, null::jsonb, false, null, null::jsonb, null, null::tid
+        from unnest(inserted.subsystems, inserted.keys) as given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job;
+    end if;
 end $$;

@@ -1,63 +1,103 @@
 -- How a job gets its row. Describe it with gaia.new_job, and store it with gaia.insert_jobs. Only `SQL.claimNew` has an insert of its own,
 -- which is as short as a plain job allows.
 --
--- To give jobs a new option, add it to the table gaia.job, to the type gaia.new_job, and to the two functions below.
+-- A job's options travel as one JSON object with the members of `JobDocument`, such as {"subject": "ann", "priority": 5}. An option that
+-- the job does not have is left out. This file stores and reads the engine's options, and the door passes on all others.
 
--- Describes a new job. Name the arguments, and leave out the options that the job does not have. PostgreSQL inlines the call.
--- - state: 'scheduled' if the job waits until `not_before`, 'queued' if it can start, or 'running' if a worker claims it as it arrives.
---   It is 'cancelled' if a request to cancel it has come before that claim.
--- - token, worker, epoch, release: only for a job that a worker claims.
--- - payload_hash: leave it out if the dispatcher must first validate and normalise the payload.
+-- Describes a new job. PostgreSQL inlines the call.
+-- - state: 'scheduled' if the job waits until `not_before`, or 'queued' if it can start.
+-- - is_normalised: false if the dispatcher must first validate and normalise the payload.
+-- - is_attached: you are about to attach something to the job. That saves the update of gaia.attach.
 create or replace function gaia.new_job(
-    subsystem text, key text, type text, payload text, state text, payload_hash bytea default null,
-    reply_to text default null, correlation_id text default null, subject text default null, traceparent text default null,
-    producer text default null, sender text default null, run text default null, headers jsonb default null,
-    attempts_max integer default 0, repeatable boolean default true, backoff text default null, deadline interval default null,
-    expires_at timestamptz default null, priority integer default 0, group_name text default null, group_skips boolean default false,
-    debounce interval default null, debounce_max interval default null,
-    not_before timestamptz default null, queued_at timestamptz default null,
-    token bigint default 0, worker bigint default null, epoch integer default null, release text default null, errors jsonb default '[]'
+    subsystem text, key text, type text, payload text, options jsonb, state text, producer text default null, sender text default null,
+    not_before timestamptz default null, queued_at timestamptz default null, is_normalised boolean default true,
+    is_attached boolean default false
 ) returns gaia.new_job
 language sql immutable as $$
     select row(
-        subsystem, key, type, payload, payload_hash,
-        reply_to, correlation_id, subject, traceparent, producer, sender, run, headers,
-        attempts_max, repeatable, backoff, deadline, expires_at,
-        priority, group_name, group_skips, debounce, debounce_max,
-        state, not_before, queued_at,
-        token, worker, epoch, release, errors)::gaia.new_job
+        subsystem, key, type, payload, coalesce(options, '{}'), producer, sender, state, not_before, queued_at, is_normalised,
+        is_attached, false)::gaia.new_job
 $$;
+
+-- Returns the options that are not in gaia.job. A job that has any is not plain.
+create or replace function gaia.attached_part(options jsonb) returns jsonb
+language sql immutable as $$
+    select options - '{reply_to,correlation_id,subject,traceparent,headers,max_attempts,backoff}'::text[]
+$$;
+
+-- Returns the options of a stored job, or null if it has none. `max_attempts` is the type's default once a worker has claimed the job.
+create or replace function gaia.options_of(job gaia.job) returns jsonb
+language sql stable as $$
+    select nullif(jsonb_strip_nulls(jsonb_build_object(
+        'reply_to', job.reply_to, 'correlation_id', job.correlation_id, 'subject', job.subject, 'traceparent', job.traceparent,
+        'headers', job.headers, 'max_attempts', nullif(job.attempts_max, 0), 'backoff', job.backoff
+    ) || case when job.is_plain then '{}' else (
+        select jsonb_build_object(
+            'deadline_ms', gaia.to_ms(deadline),
+            'expires_at', gaia.time_text(case when gaia.can_expire(job, deadline_at) then expires_at end)) || attached.options
+        from gaia.job_deadline_of(job.subsystem, job.key), gaia.attached_options(job) attached) end), '{}')
+$$;
+
+-- Gives jobs that were just inserted their rows in other tables.
+create or replace function gaia.store_attached(jobs gaia.new_job[]) returns void
+language plpgsql set plan_cache_mode = force_generic_plan as $$
+begin
+    with deadlines as (
+        insert into gaia.job_deadline (subsystem, key, deadline, expires_at, start_by)
+        select subsystem, key, gaia.from_ms((options -> 'deadline_ms')::float8), expiry, expiry
+        from unnest(jobs), lateral (select (options ->> 'expires_at')::timestamptz) given (expiry)
+        where options ?| '{deadline_ms,expires_at}'
+    )
+    insert into gaia.job_revision (subsystem, key, revisions)
+    select subsystem, key, jsonb_build_object('/', revision)
+    from unnest(jobs), lateral (select revision from gaia.noted_key where hash = gaia.key_hash(subsystem, key) offset 0) noted
+    where revision is not null;
+    perform gaia.note_new_people(jobs), gaia.attach_options(jobs);
+end $$;
 
 -- Stores the jobs whose keys are free, and returns them as stored: a job for an erased person has ended already.
 -- With `locks_stored`, we also lock the jobs that are stored already, so that the caller can change them. We take new and stored jobs in
 -- one pass, in the order of their keys. In two passes, we could deadlock with a transaction that uses the same order.
 -- Applications' connections would plan the insert again for each call, because a plan for an array of one job looks cheaper.
 create or replace function gaia.insert_jobs(jobs gaia.new_job[], locks_stored boolean default false)
-returns table (
-    subsystem text, key text, state text, attempt integer, attempts_max integer, token bigint, run text, not_before timestamptz,
-    queued_at timestamptz, deadline_at timestamptz, finished_at timestamptz, errors jsonb, revisions jsonb, headers jsonb)
+returns table (subsystem text, key text, not_before timestamptz, finished_at timestamptz)
 language plpgsql strict rows 10 set plan_cache_mode = force_generic_plan as $$
 #variable_conflict use_column
+declare
+    made pg_catalog.record;
 begin
-    return query
-    insert into gaia.job (
-        subsystem, key, type, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer, sender, run, headers,
-        attempts_max, repeatable, backoff, deadline, priority, group_name, group_skips, debounce, debounce_max,
-        state, not_before, queued_at, token, worker, epoch, release, errors,
-        attempt, claimed_at, started_at, aged_from, deadline_at, expires_at, start_by, finished_at, revisions)
-    select subsystem, key, type, payload, payload_hash, reply_to, correlation_id, subject, traceparent, producer, sender, run, headers,
-        attempts_max, repeatable, backoff, deadline, priority, group_name, group_skips, debounce, debounce_max,
-        state, not_before, queued_at, token, worker, epoch, release, errors,
-        (state = 'running')::integer, claimed_at, claimed_at, claimed_at, deadline_at, coalesce(deadline_at, expires_at), expires_at,
-        finished_at, (select jsonb_build_object('/', revision) from gaia.used_key_of(given.subsystem, given.key))
-    from (select * from unnest(jobs) order by subsystem, key offset 0) given, lateral (
-        select case when worker is not null then now() end as claimed_at,
-            case state when 'running' then now() + deadline end as deadline_at,
-            case state when 'cancelled' then now() end as finished_at) timing
-    -- `offset 0` makes PostgreSQL sort first, and then lock or insert one job at a time.
-    where not (locks_stored and exists (
-        select from gaia.job stored where stored.subsystem = given.subsystem and stored.key = given.key for no key update))
-    on conflict do nothing
-    returning subsystem, key, state::text, attempt, attempts_max, token, run, not_before, queued_at, deadline_at, finished_at, errors,
-        revisions, headers::jsonb;
+    jobs := gaia.screen_new_jobs(jobs);
+    with inserted as (
+        insert into gaia.job (
+            subsystem, key, type, payload, producer, sender, state, not_before, queued_at, is_normalised, erased,
+            reply_to, correlation_id, subject, traceparent, headers, attempts_max, backoff, finished_at, errors, is_plain)
+        select subsystem, key, type, payload, producer, sender, state, not_before, queued_at, is_normalised, erased,
+            options ->> 'reply_to', options ->> 'correlation_id', options ->> 'subject', options ->> 'traceparent', options -> 'headers',
+            coalesce((options -> 'max_attempts')::integer, 0), options ->> 'backoff',
+            case state when 'cancelled' then now() end, case state when 'cancelled' then gaia.erased_errors(0) else '[]' end,
+            not is_attached and gaia.attached_part(options) = '{}'
+                and not exists (select from gaia.noted_key where hash = gaia.key_hash(subsystem, key) offset 0)
+        from (select * from unnest(jobs) with ordinality order by subsystem, key, ordinality offset 0) given
+        -- `offset 0` makes PostgreSQL sort first, and then lock or insert one job at a time.
+        where not (locks_stored and exists (
+            select from gaia.job stored where stored.subsystem = given.subsystem and stored.key = given.key for no key update))
+        on conflict do nothing
+        returning subsystem, key, type, not_before, finished_at, is_plain
+    ), listed as (
+        insert into gaia.job_batch (is_single, created_at, hash, subsystem, type, keys)
+        select cardinality(keys) = 1, now(), gaia.key_hash(subsystem, keys[1]), subsystem, type, keys
+        from (select subsystem, type, array_agg(key) as keys from inserted group by subsystem, type) batch
+    )
+    select array_agg(subsystem) as subsystems, array_agg(key) as keys, array_agg(not_before) as starts, array_agg(finished_at) as ends,
+        case when not bool_and(is_plain) then array(
+            select distinct on (subsystem, key) job from (select unnest(jobs), generate_subscripts(jobs, 1)) given (job, ordinality),
+                lateral (select (job).subsystem, (job).key) named
+            -- With `is true`, PostgreSQL uses a hash table. A join could take quadratic time.
+            where ((subsystem, key) in (select subsystem, key from inserted where not is_plain)) is true
+            order by subsystem, key, ordinality) end as attached
+    into made from inserted;
+    if made.attached is not null then
+        perform gaia.store_attached(made.attached);
+    end if;
+    return query select * from unnest(made.subsystems, made.keys, made.starts, made.ends);
 end $$;

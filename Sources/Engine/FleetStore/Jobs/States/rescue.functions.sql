@@ -21,10 +21,11 @@ $$;
 -- - is_own: the worker is alive, and claims the job again because the answer to its first claim was lost. So the job has not run.
 create or replace function gaia.without_owner(job gaia.job, is_own boolean) returns gaia.job
 language plpgsql stable as $$
+declare
+    interruption constant pg_catalog.jsonb := case when not job.is_plain then gaia.interruption_of(job) end;
 begin
     job.state := case
-        -- A step that must not be repeated has begun, and has no result.
-        when job.steps_started > 0 then 'indeterminate'
+        when interruption is not null then 'indeterminate'
         -- The worker repeats its claim, so the job has not run. But it may have run if a failover or a restore has lost its completion.
         when is_own and (job.repeatable or not gaia.may_have_ended(job.token)) then 'queued'
         when not job.repeatable then 'indeterminate'
@@ -35,8 +36,8 @@ begin
         job.crashes := gaia.crashes_of(job);
     end if;
     if job.state <> 'queued' or not (is_own or gaia.has_left(job.worker, job.epoch)) then
-        job.errors := gaia.with_error(job.errors, gaia.error_of(
-            job.subsystem, job.key, case when job.steps_started > 0 then 'step' else job.state end, job.attempt, job.worker)
+        job.errors := gaia.with_error(job.errors, coalesce(interruption, gaia.error_of(job.state))
+            || gaia.attempt_note(job.attempt, job.worker)
             -- Record which worker and epoch were lost, so that gaia.crashes_of can check later whether that was a crash.
             || jsonb_build_object('lost', jsonb_build_object('worker', job.worker, 'epoch', job.epoch))
             || gaia.claim_note(job.claimed_at, job.release));
@@ -67,7 +68,7 @@ begin
     -- A job with steps may have to wait for its children or wind down before it is discarded, so it must go through gaia.end_job.
     select array_agg(job.key) into with_steps
     from unnest(rescued) given (key), gaia.job_by_key(the_subsystem, given.key) job
-    where job.steps > 0 and (gaia.without_owner(job, is_own => false)).state = 'discarded';
+    where gaia.has_recorded_work(job) and (gaia.without_owner(job, is_own => false)).state = 'discarded';
     perform gaia.end_job(the_subsystem, job.key, 'discarded', (gaia.without_owner(job, is_own => false)).errors -> -1)
     from unnest(with_steps) given (key), gaia.job_by_key(the_subsystem, given.key) job;
     places := gaia.places_of_jobs(the_subsystem, array(select unnest(rescued) except select unnest(with_steps)));

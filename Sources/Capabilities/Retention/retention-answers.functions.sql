@@ -1,0 +1,1 @@
+-- What retention answers when the door asks about a job: see door.functions.sql.

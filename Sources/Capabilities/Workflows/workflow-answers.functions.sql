@@ -1,0 +1,1 @@
+-- What workflows answer when the door asks about a job: see door.functions.sql.

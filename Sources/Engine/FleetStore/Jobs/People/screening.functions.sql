@@ -1,0 +1,1 @@
+-- Keeps erased people out of the jobs that are stored or changed.
