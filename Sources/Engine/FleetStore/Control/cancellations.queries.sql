@@ -12,7 +12,7 @@ select job.subsystem, job.key, requests.reason
 from requests, gaia.job_by_key(requests.subsystem, requests.key) job
 -- Erasing a person marks a job as cancelled while its handler still runs. The worker must stop that handler too.
 where (job.state = 'running' or job.state = 'cancelled' and job.erased) and job.worker = @worker and job.epoch = @epoch
-  and not job.is_undoing;
+  and (job.is_plain or not (select is_undoing from gaia.ending_of(job)));
 
 -- name: cancelWaiting :count
 -- Cancels paused or delayed jobs that have an open request to cancel them. Such a request came before the job was stored, or while an
@@ -25,9 +25,10 @@ with waiting as materialized (
         where subsystem = cancellation.subsystem and key = cancellation.key
           and (state in ('scheduled', 'queued', 'retrying')
             -- Include a 'running' job whose worker is gone and that is back in the backlog. While it is paused, nobody claims it.
-            or state = 'running' and gaia.is_takeable(job)
-              and exists (select from gaia.backlog_by_key(job.subsystem, job.key) entry where entry.state = 'ready'))
-          and ends_as is null and (not_before > now() or exists (select from gaia.pause where scope in ('*', job.subsystem, job.type)))
+            or state = 'running' and not is_plain and gaia.is_takeable(job) and gaia.waits_for_pick(job.subsystem, job.key))
+          and (not_before > now() or exists (select from gaia.pause where scope in ('*', job.subsystem, job.type)))
+          -- We can miss an end that was decided after this statement began. gaia.cancel checks that again, when we have the lock.
+          and (is_plain or (select ends_as is null from gaia.ending_of(job)))
         for no key update skip locked
     ) locked
     where requested_at > now() - gaia.from_ms(@search_time_ms::int8) and not ended_job

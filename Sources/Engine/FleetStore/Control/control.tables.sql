@@ -12,7 +12,7 @@ create table gaia.operator_action (
     target_kind text not null default 'other',
     -- Null if the process or its connection failed before it stored the outcome. Then we cannot tell whether the action happened.
     outcome text,
-    -- Whom the line is about, as in gaia.job.people: see gaia.people_of_target. Null if release 0.1.0 has written it.
+    -- Whom the line is about, as in gaia.job_people: see gaia.people_of_target. Null if release 0.1.0 has written it.
     people bigint[]
 );
 

@@ -26,6 +26,4 @@ where exists (
     select from gaia.cancellation
     where subsystem = given.name and requested_at > now() - gaia.from_ms(@search_time_ms)
       and (requested_at >= pause.since or not exists (select from gaia.job_by_key(cancellation.subsystem, cancellation.key))))
-  or exists (
-    select from gaia.run_cancellation
-    where lifted_at is null and requested_at >= greatest(pause.since, now() - gaia.from_ms(@search_time_ms)));
+  or gaia.has_keyless_cancellation(greatest(pause.since, now() - gaia.from_ms(@search_time_ms)));

@@ -59,27 +59,19 @@ begin
     return case when not found then 'request_in_progress' end;
 end $$;
 
--- Returns whom the target of a line under Activity is about, as hashes like those in gaia.job.people. A job, a dead letter, a schedule, a
--- subject's limit and a bulk action are about their subject. A run is about a person if it has no job of another one.
--- Null if the ledger does not have the job, the run or the schedule.
-create or replace function gaia.people_of_target(verb text, target text, kind text) returns bigint[]
+-- The engine's part of gaia.people_of_target. A job, a dead letter and a subject's limit are about their subject. A job is also about the
+-- people in its payload.
+create or replace function gaia.people_of_plain_target(verb text, target text, kind text) returns bigint[]
 language plpgsql stable as $$
 begin
-    if kind = 'run' then
-        return (
-            select case when count(distinct person) = 1 then array[min(person)] else '{}' end
-            from (select subject, people from gaia.job where run = target limit 1000) job,
-                unnest(people || hashtextextended(subject, 0)) person
-            having count(*) > 0);
-    elsif kind = 'bulk_action' then
-        return array(select hashtextextended(filter ->> 'subject', 0) from gaia.bulk_action where id = target and filter ? 'subject');
-    elsif verb like '% schedule' then
-        return gaia.people_of_schedule(target);
-    elsif verb like '% limit' then
+    if verb like '% limit' then
         return array_remove(array[hashtextextended(substring(target from '^subject[.][^.]+[.](.+)$'), 0)], null);
     elsif kind = 'other' and strpos(target, '/') > 0 then
         return coalesce(
-            (select array_remove(people || hashtextextended(subject, 0), null) from gaia.job_named(target)),
+            (select array_remove(people || hashtextextended(subject, 0), null)
+            from gaia.job_named(target) job
+            left join lateral (
+                select people from gaia.job_people where key = job.key and subsystem = job.subsystem offset 0) named on true),
             (select array_remove(array[hashtextextended(subject, 0)], null) from gaia.dead_letter
             where subsystem = split_part(target, '/', 1) and key = substr(target, strpos(target, '/') + 1)));
     end if;

@@ -86,7 +86,8 @@ language sql stable as $$
 $$;
 
 -- Call this when the state of a job has changed. If it is now discarded or indeterminate, this lists it for operators.
-create or replace function gaia.note_failure(job gaia.job, old_state text) returns void
+-- - is_ending: the job's end is decided, but it cannot end yet. See gaia.ending_of.
+create or replace function gaia.note_failure(job gaia.job, old_state text, is_ending boolean) returns void
 language plpgsql as $$
 declare
     error constant gaia.job_error := gaia.last_error(job.errors);
@@ -98,7 +99,7 @@ declare
 begin
     if old_state = 'indeterminate' then
         delete from gaia.indeterminate_job where subsystem = job.subsystem and key = job.key;
-    elsif old_state = 'discarded' and job.ends_as is not null then
+    elsif old_state = 'discarded' and is_ending then
         -- The job was given up, and winds down.
         delete from gaia.discarded_job where subsystem = job.subsystem and key = job.key;
     end if;
@@ -106,8 +107,7 @@ begin
         insert into gaia.indeterminate_job (subsystem, key, cause)
         values (
             job.subsystem, job.key,
-            case when job.ends_as is not null then 'undo' when the_code in ('step.skipped', 'step.undecodable') then 'deploy'
-                else 'interrupted' end)
+            case when is_ending then 'undo' when the_code in ('step.skipped', 'step.undecodable') then 'deploy' else 'interrupted' end)
         on conflict do nothing;
     elsif job.state = 'discarded' and not job.is_dropped then
         -- A job that has never run has called no host.
@@ -172,18 +172,6 @@ begin
     return folded;
 end $$;
 
--- An operator retries these jobs, perhaps after a deploy. So their payloads get a new chance: see gaia.decoding.
-create or replace function gaia.forget_decoding(subsystems text[], keys text[]) returns void
-language plpgsql as $$
-begin
-    delete from gaia.decoding
-    where name = any (array(
-        select noted.name
-        from unnest(subsystems, keys) as given (subsystem, key),
-            lateral (select encode(gaia.text_hash(subsystem || '/' || key), 'hex') as prefix) job,
-            lateral (select name from gaia.decoding where name > prefix and name < prefix || 'g' for update skip locked) noted));
-end $$;
-
 -- Whether a person has decided that a job must not run again: they cancelled it, dropped it, or resolved it as discarded.
 create or replace function gaia.is_given_up(job gaia.job) returns boolean
 language plpgsql stable as $$
@@ -192,29 +180,4 @@ begin
         when 'cancelled' then exists (select from gaia.cancellation where subsystem = job.subsystem and key = job.key and is_decision)
         when 'discarded' then job.is_dropped
         else false end;
-end $$;
-
--- Drops discarded jobs: they leave the list of discarded jobs, but stay in gaia.job until they age out. Returns the jobs that it has
--- dropped. A job with steps to undo winds down first, and is then discarded again. This function locks the jobs itself.
-create or replace function gaia.drop_jobs(subsystems text[], keys text[]) returns table (subsystem text, key text)
-language plpgsql as $$
-#variable_conflict use_column
-declare
-    places constant tid[] := array(
-        select locked.ctid from (select * from unnest(subsystems, keys) as given (subsystem, key) order by subsystem, key) given, lateral (
-            select ctid from gaia.job
-            where subsystem = given.subsystem and key = given.key and state = 'discarded' and not is_dropped for no key update) locked);
-    failed gaia.job;
-begin
-    for failed in select * from gaia.job where ctid = any (places) and (steps > 0 or undos_doubted) and gaia.needs_undo(job) loop
-        perform gaia.end_job(failed.subsystem, failed.key, 'discarded', failed.errors -> -1, drops => true);
-        return query select failed.subsystem, failed.key;
-    end loop;
-    return query
-    with dropped as (
-        update gaia.job set is_dropped = true where ctid = any (places) and state = 'discarded' returning subsystem, key
-    ), unlisted as (
-        delete from gaia.discarded_job using dropped where discarded_job.subsystem = dropped.subsystem and discarded_job.key = dropped.key
-    )
-    select * from dropped;
 end $$;

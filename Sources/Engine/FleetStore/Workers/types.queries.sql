@@ -142,7 +142,7 @@ where job.subsystem = @subsystem::text and job.key = @key::text and job.type = @
 -- name: typeIsInUse :one
 -- Whether the ledger shows that jobs of a type wait or will come: it has such a job, a schedule, or a live worker with the handler.
 select exists (select from gaia.worker where state <> 'gone' and lease_until > now() and types ->> @type::text is not null)
-    or exists (select from gaia.cron where type = @type::text)
+    or gaia.has_future_jobs(@type::text)
     or exists (
         select from gaia.job
         where subsystem = split_part(@type::text, '.', 1) and type = @type::text and (finished_at is null or state = 'indeterminate')
