@@ -107,7 +107,9 @@ def test_a_job_exists_only_after_the_commit_and_has_the_same_options_as_over_htt
 
     def stored(job: Handle[Any]) -> list[Any]:
         columns = "payload::jsonb, subject, priority, attempts_max, deadline, backoff, group_skips, debounce, debounce_max, run"
-        [row] = rig.sql(f"select {columns}, expires_at from gaia.job where subsystem || '/' || key = %s", job.id)
+        tables = ["job_deadline", "job_order", "job_family"]
+        joins = " ".join(f"join gaia.{table}_of(job.subsystem, job.key) using (subsystem, key)" for table in tables)
+        [row] = rig.sql(f"select {columns}, expires_at from gaia.job {joins} where subsystem || '/' || key = %s", job.id)
         return list(row)
 
     asyncio.run(main())
@@ -217,7 +219,9 @@ def test_a_delay_and_an_expiry_count_from_the_send(rig: Rig) -> None:
         [(before,)] = connection.execute("select clock_timestamp()")
         rig.send("echo", key="delayed", transaction=connection, delay=HOUR, expires_in=2 * HOUR)
     [(due, expiry)] = rig.sql(
-        "select not_before, expires_at from gaia.job where key = 'delayed' and subsystem = %s", rig.subsystem
+        "select not_before, expires_at from gaia.job join gaia.job_deadline using (subsystem, key) "
+        "where key = 'delayed' and subsystem = %s",
+        rig.subsystem,
     )
     assert before + HOUR < due < before + 2 * HOUR < expiry
 

@@ -6,23 +6,27 @@
 -- null: expires_at, queued_at, started_at, waited_microseconds, claimed_at, finished_at, output, progress, backoff, group_name
 -- null: debounce_ms, debounce_max_ms, replaced_by, run, traceparent, wait, ends_as, headers
 -- All columns of one job. Without @subsystem, we look in all subsystems.
-select subsystem, key, type, job.state, attempt, attempts_max, token, coalesce(worker.name, '#' || job.worker) as worker,
+select job.subsystem, job.key, type, job.state, attempt, attempts_max, token, coalesce(worker.name, '#' || job.worker) as worker,
     job.worker as worker_id, job.release, payload, case when not details_removed then headers::text end as headers,
-    reply_to, correlation_id, subject, producer, created_at,
+    reply_to, correlation_id, subject, producer, job.created_at,
     nullif(not_before, 'infinity') as not_before, gaia.to_ms(deadline) as deadline_ms, deadline_at,
-    case when gaia.can_expire(job) and finished_at is null then expires_at end as expires_at,
+    case when gaia.can_expire(job, deadline_at) and finished_at is null then expires_at end as expires_at,
     nullif(queued_at, '-infinity') as queued_at, job.started_at,
-    gaia.first_wait(created_at, queued_at, job.started_at, job.started_at) as waited_microseconds,
+    gaia.first_wait(job.created_at, queued_at, job.started_at, job.started_at) as waited_microseconds,
     (queued_at = '-infinity') is true as lacks_publish_time, claimed_at, finished_at, output, errors, progress, crashes, backoff, priority,
     group_name, group_skips, gaia.to_ms(debounce) as debounce_ms, gaia.to_ms(debounce_max) as debounce_max_ms, replaced_by, run,
-    traceparent, gaia.wait_of(subsystem, key, waits_for) as wait, details_removed as are_details_removed,
-    steps > 0 or (select true from gaia.signal where key = job.key and subsystem = job.subsystem limit 1) is true as has_steps_or_signals,
-    ends_as, case when steps > 0 and (ends_as is not null or job.state in ('discarded', 'cancelled', 'indeterminate'))
+    traceparent, gaia.wait_of(job.subsystem, job.key, waits_for) as wait, details_removed as are_details_removed,
+    has_steps or gaia.has_signals(job.subsystem, job.key) as has_steps_or_signals,
+    ends_as, case when has_steps and (ends_as is not null or job.state in ('discarded', 'cancelled', 'indeterminate'))
         then (select count(*)::int4 from gaia.outstanding_undos(job.subsystem, job.key)) else 0 end as outstanding_undos
 from (select @subsystem::text as name union all select name from gaia.job_subsystem where @subsystem::text is null) searched
 cross join gaia.job_by_key(searched.name, @key) job
+cross join gaia.job_deadline_of(job.subsystem, job.key)
+cross join gaia.job_order_of(job.subsystem, job.key)
+cross join gaia.job_family_of(job.subsystem, job.key)
+cross join gaia.step_summary(job.subsystem, job.key)
 left join gaia.worker on worker.id = job.worker
-order by subsystem
+order by job.subsystem
 limit 20;
 
 -- name: explain :optional
@@ -35,11 +39,8 @@ select job.state, attempt, attempts_max, nullif(not_before, 'infinity') as not_b
     gaia.to_ms(nullif(not_before, 'infinity') - now()) as wait_ms, gaia.step_wait_of(@subsystem, @key) as step_wait,
     (waits_for = 'jobs') is true as waits_for_jobs, claimed_at, finished_at,
     deadline_at, (deadline_at <= coalesce(finished_at, now())) is true as is_late,
-    replaced_by, is_undoing, (waits_for = 'step') is true as is_waiting_in_step,
-    (select child.subsystem || '/' || child.key
-        from gaia.steps_of(job.subsystem, job.key) step, gaia.job_by_key(step.child_subsystem, step.child_key) child
-        where job.steps > 0 and step.is_stopping and child.state not in ('succeeded', 'discarded', 'cancelled')
-        order by step.number limit 1) as stopping_child_name,
+    replaced_by, undo_reason is not null as is_undoing, (waits_for = 'step') is true as is_waiting_in_step,
+    case when has_steps then gaia.stopping_child_name(@subsystem, @key) end as stopping_child_name,
     gaia.blocks_group(job) is true as blocks_group,
     crashes, job.type, repeatable as is_repeatable, case when message_seen_at <= now() then message_seen_at end as message_seen_at,
     (message_seen_at < (select checked_until from gaia.queue where subsystem = @subsystem)) is true as is_message_lost,
@@ -62,6 +63,9 @@ select job.state, attempt, attempts_max, nullif(not_before, 'infinity') as not_b
     progress ->> 'fraction' as progress_fraction, progress ->> 'note' as progress_note,
     (select count(*) from gaia.waiter where subsystem = @subsystem and key = @key) as waiters
 from gaia.job_by_key(@subsystem, @key) job
+cross join gaia.job_deadline_of(@subsystem, @key)
+cross join gaia.job_order_of(@subsystem, @key)
+cross join gaia.step_summary(@subsystem, @key)
 left join gaia.worker owner on owner.id = job.worker
 left join gaia.scheduled_by_key(@subsystem, @key) scheduled on true
 left join lateral (
@@ -74,18 +78,15 @@ left join gaia.lock on lock.name = awaited.name;
 -- null: release, due_at, queued_at, started_at, claimed_at, retried_at, finished_at
 -- Reads what `JobTimeline` needs of the given jobs. The steps of a job are read only if it has at most @steps_max.
 select position - 1 as position, now() as now, job.state, attempt, release, gaia.has_begun(job) as has_begun, created_at, due_at,
-    nullif(queued_at, '-infinity') as queued_at, started_at, claimed_at, retried_at, finished_at,
-    waited_token is not null and steps > @steps_max::int8 as lacks_waits,
+    nullif(queued_at, '-infinity') as queued_at, started_at, claimed_at, retried_at, finished_at, timeline.lacks_waits,
     (select coalesce(json_agg(failure order by ended), '[]') from (
         select kind, code, attempt, release, gaia.microseconds(claimed_at) as began, gaia.microseconds(at) as ended
         from jsonb_to_recordset(job.errors) as error (
             kind text, code text, attempt integer, release text, claimed_at timestamptz, at timestamptz)) failure) as errors,
-    (select coalesce(json_agg(step), '[]') from (
-        select number, name, kind, token, gaia.microseconds(started_at) as began, gaia.microseconds(finished_at) as ended,
-            case when gaia.is_undone(stored) then 'undone' when is_skipped then 'skipped' else state end as state
-        from gaia.steps_of(job.subsystem, job.key) stored where job.steps between 1 and @steps_max::int8) step) as steps
-from unnest(@subsystems::text[], @keys::text[]) with ordinality as given (subsystem, key, position),
-    gaia.job_by_key(given.subsystem, given.key) job;
+    timeline.steps
+from (select @steps_max::int8 as steps_max) limits,
+    unnest(@subsystems::text[], @keys::text[]) with ordinality as given (subsystem, key, position),
+    gaia.job_by_key(given.subsystem, given.key) job, gaia.step_timeline(given.subsystem, given.key, steps_max) timeline;
 
 -- name: jobListings :many
 -- returns: JobListing
@@ -214,9 +215,7 @@ with discards as materialized (
     select subsystems, not_stopping, state = 'gone' as is_lost from gaia.worker
     where state <> 'gone' or gone_reason = 'lost' and gone_at > now() - interval '15 minutes'
 ), slow_endings as materialized (
-    -- The same jobs as in slowEndings.
-    select subsystem from gaia.job where ending_since < now() - interval '15 minutes' and finished_at is null
-    order by ending_since limit @count_max
+    select subsystem from gaia.slow_endings(@count_max)
 )
 select name as subsystem, undecided.indeterminate_jobs, undecided.undo_stuck_jobs, undecided.deploy_stopped_jobs,
     (select count(*) from slow_endings slow where slow.subsystem = known.name) as slow_ending_jobs,
@@ -335,14 +334,15 @@ with blocked as materialized (
 )
 select listed.subsystem, listed.key, coalesce(job.state, 'dead-lettered') as state, job.type, job.token, job.finished_at as since,
     left((gaia.last_error(job.errors)).message, 500) as message, gaia.blocks_group(job) is true as blocks_group,
-    dependent.key is not null as blocks_jobs, case when dependent.run = job.run then job.run end as blocked_run,
-    array(select name from gaia.steps_of(job.subsystem, job.key) step where job.steps_started > 0 and step.state = 'started'
-        order by number) as started_steps,
-    (gaia.last_error(job.errors)).code, (gaia.last_error(job.errors)).step, job.ends_as is not null as is_winding_down
+    dependent.key is not null as blocks_jobs, case when dependent.run = family.run then family.run end as blocked_run,
+    case when has_started_step then gaia.started_step_names(job.subsystem, job.key) else '{}' end as started_steps,
+    (gaia.last_error(job.errors)).code, (gaia.last_error(job.errors)).step, ends_as is not null as is_winding_down
 from listed
 left join gaia.job_by_key(listed.subsystem, listed.key) job on true
+cross join gaia.job_family_of(listed.subsystem, listed.key) family
+cross join gaia.step_summary(listed.subsystem, listed.key)
 left join lateral (
-    select waiting.key, waiting.run
+    select waiting.key, (select run from gaia.job_family_of(waiting.subsystem, waiting.key))
     from gaia.dependencies_on(listed.subsystem || '/' || listed.key) dependency,
         gaia.job_by_key(dependency.subsystem, dependency.key) waiting
     where dependency.state = 'blocked' limit 1

@@ -41,37 +41,57 @@ language sql stable as $$
 $$;
 
 -- What a search reads of a job. It sorts by the first two columns.
-create or replace view gaia.searched_job as
-    select created_at, hashtextextended(key, hashtext(subsystem)) as hash, subsystem, key, type, state, attempt, subject, run, waits_for,
-        worker, is_dropped, errors, payload
+create or replace view gaia.scanned_job as
+    select created_at, hashtextextended(key, hashtext(subsystem)) as hash, subsystem, key, type, state, attempt, subject, waits_for,
+        worker, is_dropped, is_plain, errors, payload
     from gaia.job;
 
 -- Each function below returns the next `size` jobs after the position (after_time, after_hash), as far as `end_time`. An index scan has a
 -- fixed direction, so there is a query for each direction. PostgreSQL runs only the one that `oldest_first` selects.
+-- If a table lists a job that is gone, its row has only a position. It counts towards `size`, because a short batch ends a search.
 
--- The condition on the key's length is always true. It lets the query use the partial index job_created.
+-- The primary key of gaia.job_batch sorts single jobs completely, but the jobs of other rows only by time. So we read these rows until we
+-- have `size` jobs and all others with the time of the last one, and sort them.
 create or replace function gaia.all_jobs_after(
     oldest_first boolean, after_time timestamptz, after_hash bigint, end_time timestamptz, size integer
-) returns setof gaia.searched_job
+) returns setof gaia.scanned_job
 language sql stable as $$
-    (select * from gaia.searched_job
-    where oldest_first and (created_at, hash) > (after_time, after_hash) and created_at between after_time and end_time
-      and octet_length(key) >= 0
-    order by created_at, hash limit size)
-    union all
-    (select * from gaia.searched_job
-    where not oldest_first and (created_at, hash) < (after_time, after_hash) and created_at between end_time and after_time
-      and octet_length(key) >= 0
-    order by created_at desc, hash desc limit size)
+    with single as not materialized (
+        select created_at, hash, subsystem, keys[1] as key from gaia.job_batch where is_single
+    ), shared as not materialized (
+        select created_at, gaia.key_hash(subsystem, key) as hash, subsystem, key from gaia.job_batch, unnest(keys) key where not is_single
+    ), batch as (
+        ((select * from single
+        where oldest_first and (created_at, hash) > (after_time, after_hash) and created_at between after_time and end_time
+        order by created_at, hash limit size)
+        union all
+        (select * from shared
+        where oldest_first and (created_at, hash) > (after_time, after_hash) and created_at between after_time and end_time
+        order by created_at fetch first (size) rows with ties)
+        order by created_at, hash limit size)
+        union all
+        ((select * from single
+        where not oldest_first and (created_at, hash) < (after_time, after_hash) and created_at between end_time and after_time
+        order by created_at desc, hash desc limit size)
+        union all
+        (select * from shared
+        where not oldest_first and (created_at, hash) < (after_time, after_hash) and created_at between end_time and after_time
+        order by created_at desc fetch first (size) rows with ties)
+        order by created_at desc, hash desc limit size)
+    )
+    select batch.created_at, hash, job.subsystem, job.key, type, state, attempt, subject, waits_for, worker, is_dropped, is_plain, errors,
+        payload
+    -- A newer job can have the key of a deleted one.
+    from batch left join gaia.job_by_key(batch.subsystem, batch.key) job on job.created_at = batch.created_at
 $$;
 
 create or replace function gaia.discarded_jobs_after(
     oldest_first boolean, after_time timestamptz, after_hash bigint, end_time timestamptz, size integer
-) returns setof gaia.searched_job
+) returns setof gaia.scanned_job
 language sql stable as $$
     with discarded as not materialized (
         select created_at, hashtextextended(key, hashtext(subsystem)) as hash, subsystem, key from gaia.discarded_job)
-    select batch.created_at, hash, job.subsystem, job.key, type, state, attempt, subject, run, waits_for, worker, is_dropped, errors,
+    select batch.created_at, hash, job.subsystem, job.key, type, state, attempt, subject, waits_for, worker, is_dropped, is_plain, errors,
         payload
     from (
         (select * from discarded
@@ -87,11 +107,11 @@ $$;
 
 create or replace function gaia.listed_jobs_after(
     subsystems text[], keys text[], oldest_first boolean, after_time timestamptz, after_hash bigint, end_time timestamptz, size integer
-) returns setof gaia.searched_job
+) returns setof gaia.scanned_job
 language sql stable as $$
     with listed as not materialized (
         select job.* from (select distinct * from unnest(subsystems, keys)) given (subsystem, key),
-            lateral (select * from gaia.searched_job where subsystem = given.subsystem and key = given.key offset 0) job)
+            lateral (select * from gaia.scanned_job where subsystem = given.subsystem and key = given.key offset 0) job)
     (select * from listed where oldest_first and (created_at, hash) > (after_time, after_hash) and created_at <= end_time
     order by created_at, hash limit size)
     union all
@@ -103,7 +123,7 @@ $$;
 -- the list of subjects would read `size` jobs of every subject. `subjects` must not be empty.
 create or replace function gaia.subject_jobs_after(
     subjects text[], oldest_first boolean, after_time timestamptz, after_hash bigint, end_time timestamptz, size integer
-) returns setof gaia.searched_job
+) returns setof gaia.scanned_job
 language plpgsql stable as $$
 declare
     next_jobs constant text := case when oldest_first then 'order by created_at, hash limit $4'
@@ -111,7 +131,7 @@ declare
     ahead constant text := case when oldest_first then '(created_at, hash) > ($1, $2) and created_at between $1 and $3'
         else '(created_at, hash) < ($1, $2) and created_at between $3 and $1' end;
     parts constant text := string_agg(
-        format('(select * from gaia.searched_job where subject = %L and %s %s)', name, ahead, next_jobs), ' union all ')
+        format('(select * from gaia.scanned_job where subject = %L and %s %s)', name, ahead, next_jobs), ' union all ')
         from unnest(subjects) name;
 begin
     return query execute format('select * from (%s) job %s', parts, next_jobs) using after_time, after_hash, end_time, size;

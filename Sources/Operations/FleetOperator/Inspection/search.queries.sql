@@ -11,11 +11,12 @@ select set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan'
 -- The jobs that one `JobLookup` finds. No row if there are more than @jobs_max, or if the collation has no range for a key's prefix.
 -- We count first, because an index alone can often answer that.
 with key_range as materialized (
-    select start, case when @is_whole_key::boolean then start else gaia.end_of_keys(start) end as last from unnest(@key_starts::text[]) start
+    select start, case when @is_whole_key::boolean then start else gaia.end_of_keys(start) end as last
+    from unnest(@key_starts::text[]) start
 ), found as not materialized (
     select subsystem, key from unnest(@jobs::text[]) name, gaia.job_named(name) where @lookup::text = 'selected'
     union all
-    select subsystem, key from gaia.job where @lookup = 'run' and run = @run
+    select subsystem, key from gaia.job_family where @lookup = 'run' and run = @run
     union all
     select subsystem, key from gaia.discarded_with(@cause) where @lookup = 'cause'
     union all
@@ -55,8 +56,9 @@ select name::text from known limit @at_most;
 -- null: created_at
 -- When the next job of a run was created, at or beyond @time. Null if there is none.
 select case when @oldest_first::boolean
-    then (select created_at from gaia.job where run = @run and created_at >= @time order by created_at limit 1)
-    else (select created_at from gaia.job where run = @run and created_at <= @time order by created_at desc limit 1) end as created_at;
+    then (select created_at from gaia.job_family where run = @run and created_at >= @time order by created_at limit 1)
+    else (select created_at from gaia.job_family where run = @run and created_at <= @time order by created_at desc limit 1)
+    end as created_at;
 
 -- name: searchCasings :one
 -- The usual ways to capitalise a text. The database's locale decides, because it also turns the payloads into lower case.
@@ -78,10 +80,11 @@ with batch as (
 ), tested as materialized (
     select created_at, hash, subsystem, key, type, state, attempt, waits_for, is_dropped,
         case when subject is not null and shows_subject then subject end as subject,
-        (@key::text = '' or key in (@key, @prefixed_key::text)
+        key is not null
+        and (@key::text = '' or key in (@key, @prefixed_key::text)
             or not @is_whole_key::boolean and (starts_with(key, @key) or starts_with(key, @prefixed_key)))
         and (@type::text = '' or @type in (type, subsystem))
-        and (@run::text = '' or run = @run)
+        and (@run::text = '' or not is_plain and (select run = @run from gaia.job_family_of(job.subsystem, job.key)))
         and (@jobs::text[] is null or subsystem || '/' || key = any (@jobs))
         and (@worker::text = '' or worker = any (array(select id from gaia.worker where name = @worker)))
         and (@subject::text = '' or (subject = @subject or not @is_exact and starts_with(subject, @subject)) and shows_subject)

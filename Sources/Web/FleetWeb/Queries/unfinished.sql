@@ -20,7 +20,7 @@ with step as (
                 where j.subsystem = s.subsystem and j.key = s.key),
             s.weight > 0 and s.at > now() - interval '1 day'
                 or (select count(*) > 0 from gaia.cancellation c where c.subsystem = s.subsystem and c.key = s.key)
-                or exists (select from gaia.signal g where g.key = s.key and g.subsystem = s.subsystem offset 0)) end
+                or gaia.has_signals(s.subsystem, s.key)) end
 ), deleted as (
     delete from gaia.unfinished_job
     where id = any (array(
@@ -31,7 +31,7 @@ select max(id) from step having count(*) = @limit::int8;
 -- name: unfinishedWeights :many
 -- Each 10 KiB of a job's steps and log count as one more job. A row counts as 200 bytes beside its text.
 select owner, sum(noted.weight + coalesce((
-    select (j.step_bytes + 200 * j.steps + (
+    select (case when j.is_plain then 0 else (select output_bytes + 200 * steps from gaia.step_totals(j.subsystem, j.key)) end + (
         select coalesce(sum(200 + octet_length(l.text)), 0) from gaia.job_log l where l.key = j.key and l.subsystem = j.subsystem)) / 10240
     from gaia.job j where j.subsystem = noted.subsystem and j.key = noted.key), 0))::int8 as weight
 from (select owner, subsystem, key, sum(weight) as weight from gaia.unfinished_job group by owner, subsystem, key) noted
