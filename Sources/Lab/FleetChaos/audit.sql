@@ -17,9 +17,18 @@ create table chaos.transition (
     application text not null,
     error text
 );
+create index on chaos.transition (key) where old_state is null;
 
 create function chaos.note_transition() returns trigger language plpgsql as $$
 begin
+    -- The general claim stores a new job as 'queued', and claims it at once. Nobody else sees that state, and the checks would take it
+    -- for a start even if the claim cancels the job. So we record both changes as one, like the short claim's.
+    if old.state = 'queued' and old.created_at = now() and old.claimed_at is null and new.claimed_at is not null then
+        delete from chaos.transition where key = new.key and old_state is null and new_state = 'queued' and at >= now();
+        if found then
+            old := null;
+        end if;
+    end if;
     insert into chaos.transition (at, key, old_state, new_state, old_token, new_token, worker, epoch, stolen, application, error)
     values (
         clock_timestamp(), new.key, old.state, new.state, old.token, new.token, new.worker, new.epoch,

@@ -106,15 +106,25 @@ begin
     return true;
 end $$;
 
--- The payload stays valid and the hash stays, so that a repeat of the job still gets an answer and runs nothing.
+-- The payload stays valid and we keep a hash of the original, so that a repeat of the job still gets an answer and runs nothing.
 create or replace function gaia.memory_blank_jobs(keys text[]) returns void
-language sql as $$
-    update gaia.job
-    set payload = '{"content":"(deleted)","query":"(deleted)","user":"(deleted)"}',
-        output = case when output is not null then '{"deleted":true}' end
-    -- An erased job is empty already, and its repeats need the payload that its hash stands for.
-    where subsystem = 'memory' and key = any (keys) and not erased and not details_removed
-$$;
+language plpgsql as $$
+begin
+    with blanked as (
+        update gaia.job
+        set payload = '{"content":"(deleted)","query":"(deleted)","user":"(deleted)"}',
+            payload_hash = coalesce(payload_hash, case when is_normalised then gaia.text_hash(payload) end),
+            output = case when output is not null then '{"deleted":true}' end
+        -- An erased job is empty already, and its repeats are compared with what is left of its payload.
+        where subsystem = 'memory' and key = any (keys) and not erased and not details_removed
+        returning key
+    )
+    select array_agg(key) into keys from blanked;
+    -- gaia.job_people still lists these jobs under their user.
+    if keys is not null then
+        perform gaia.screen_jobs(array_fill('memory'::text, array[cardinality(keys)]), keys);
+    end if;
+end $$;
 
 -- Stores a memory, unless the user has a current one with the same type and text, and with the same time if that is given.
 create or replace function gaia.memory_add(
@@ -255,8 +265,8 @@ end $$;
 -- found no such user. With `the_content`, only those that would store this text.
 create or replace function gaia.memory_unnoted_jobs(the_principal text, the_user text, the_content text) returns setof text
 language sql stable set enable_seqscan = off set enable_bitmapscan = on set jit = off as $$
-    select key from gaia.job
-    where people && array[hashtextextended(the_user, 0)] and subsystem || '' = 'memory' and state <> 'running' and not erased
+    select job.key from gaia.job_people named, gaia.job_by_key(named.subsystem, named.key) job
+    where people && array[hashtextextended(the_user, 0)] and named.subsystem || '' = 'memory' and state <> 'running' and not erased
       and case when subject ~ '^(user|token):' then subject else 'fleet' end = the_principal
       and the_user = any (gaia.people_in(type, payload))
       and (the_content is null or gaia.readable_json(payload) ->> 'content' = the_content)
@@ -336,8 +346,7 @@ begin
         from gaia.memory m, unnest(array[m.happened_at, null]) given where m.id = the_id) as deleted (key)
     on conflict (subsystem, key) do update set requested_at = now();
     -- The jobs that have called them have copies.
-    update gaia.step set output = case state when 'succeeded' then '{"deleted":true}' else gaia.erased_output(state, output) end
-    where child_key = any (keys) and child_subsystem = 'memory' and output is not null;
+    perform gaia.blank_copied_results('memory', keys, '{"deleted":true}');
 
     if the_id is null then
         delete from gaia.memory_user where id = u.id;
