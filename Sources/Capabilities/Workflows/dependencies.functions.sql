@@ -4,6 +4,7 @@
 -- and makes it due when all are met. See releasing.functions.sql.
 --
 -- Whoever changes the dependencies of a job locks that job's row first. So nobody can add a dependency while the leader makes the job due.
+-- It locks no upstream job: see watching.functions.sql.
 
 -- Returns a job's dependencies: one row for each upstream job.
 create or replace function gaia.dependencies_of(the_subsystem text, the_key text) returns setof gaia.dependency
@@ -77,6 +78,19 @@ begin
     return is_found;
 end $$;
 
+-- Counts the other jobs that need these jobs to succeed, directly or through a chain of dependencies. `jobs` has SUBSYSTEM/KEY names.
+create or replace function gaia.count_downstream(jobs text[], at_most integer) returns bigint
+language sql stable as $$
+    with recursive reached (job) as (
+        select unnest(jobs)
+        union
+        select unnest(array(
+            select subsystem || '/' || key from gaia.open_dependency
+            where upstream_subsystem || '/' || upstream_key = reached.job and not always))
+        from reached)
+    select count(*) from (select from reached offset (select count(distinct job) from unnest(jobs) job) limit at_most) downstream
+$$;
+
 -- Adds dependencies to a job that the caller has locked. Returns false, and adds none, if they would create a cycle. We cannot
 -- see the rows of other open transactions, so the leader checks for cycles again later.
 -- An unknown subsystem is an error. Otherwise the job would wait a week for an upstream job that can never arrive.
@@ -98,7 +112,7 @@ begin
         raise exception '''after'' names % with and without on_failure', mixed
             using errcode = 'invalid_parameter_value', hint = 'name it once';
     end if;
-    if true = any (flags) and (select group_name is not null from gaia.job where subsystem = the_subsystem and key = the_key) then
+    if true = any (flags) and (select group_name is not null from gaia.job_order_of(the_subsystem, the_key)) then
         raise exception 'a job that runs after a failure cannot have a group, because that failure can block the group'
             using errcode = 'invalid_parameter_value', hint = 'remove the group';
     end if;
@@ -111,6 +125,7 @@ begin
     if gaia.depends_on(subsystems, keys, the_subsystem, the_key) then
         return false;
     end if;
+    perform gaia.attach(array[the_subsystem], array[the_key]);
     insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, on_failure, is_from_before)
     select the_subsystem, the_key, *, is_by_parent
     from unnest(subsystems, keys, flags, failure_flags) as upstream (subsystem, key, always, on_failure)
@@ -138,20 +153,12 @@ language sql stable as $$
                 where subsystem = the_subsystem and key = the_key and queued_at < created_at and gaia.may_have_lost(queued_at))
 $$;
 
--- These jobs were deleted so that new jobs can have their keys. The new jobs must not wait for what the old ones waited for.
-create or replace function gaia.forget_dependencies(subsystems text[], keys text[]) returns void
-language plpgsql as $$
-begin
-    delete from gaia.dependency where (subsystem, key) in (select * from unnest(subsystems, keys));
-end $$;
-
 -- Makes a job that this transaction has just stored wait for the jobs in `after`.
 -- Returns false, and deletes the job, if that would create a cycle.
 create or replace function gaia.make_wait(the_subsystem text, the_key text, after jsonb) returns boolean
 language plpgsql as $$
 begin
-    -- An earlier job with this key may have been deleted by hand, leaving its dependencies. If they are 'met', this job would never start.
-    -- So we delete them.
+    -- Under release 0.1.0, a job that was deleted by hand has left its dependencies. If they are 'met', this job would never start.
     delete from gaia.dependency where subsystem = the_subsystem and key = the_key;
     if not gaia.add_dependencies(the_subsystem, the_key, after) then
         delete from gaia.job where subsystem = the_subsystem and key = the_key;
@@ -159,7 +166,10 @@ begin
         return false;
     end if;
     perform gaia.hold_back(the_subsystem, the_key);
-    update gaia.job set is_cleanup = true
-    where subsystem = the_subsystem and key = the_key and finished_at is null and (select bool_and(always) from gaia.upstreams(after));
+    if (select bool_and(always) from gaia.upstreams(after)) then
+        insert into gaia.job_family (subsystem, key, created_at, is_cleanup)
+        select subsystem, key, created_at, true from gaia.job_by_key(the_subsystem, the_key) where finished_at is null
+        on conflict (key, subsystem) do update set is_cleanup = true;
+    end if;
     return true;
 end $$;

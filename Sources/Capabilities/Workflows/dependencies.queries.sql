@@ -44,10 +44,14 @@ limit @limit::int8;
 
 -- name: dependencyReview :many
 -- null: verdict
--- Compares a page of open dependencies with the ledger, and changes nothing. Returns those that need an update ('outdated') or a check
+-- Compares a page of open dependencies with the ledger, and changes none. Returns those that need an update ('outdated') or a check
 -- for cycles ('unchecked'). If the page is full, we also return its last row, as the cursor for the next page.
--- The page begins after the given dependency.
-with page as materialized (
+-- The page begins after the given dependency. Whatever the page, we also look for upstream jobs that were stored as plain despite their
+-- notes: see watching.functions.sql. That needs no term, because it does no harm if a deposed leader does it too.
+with missed as (
+    insert into gaia.wake (subsystem, key, upstream_subsystem, upstream_key)
+    select subsystem, key, subsystem, key from gaia.review_awaited_keys(1000)
+), page as materialized (
     select dependency, row_number() over (order by subsystem, key, upstream_subsystem, upstream_key) = @limit::int8 as is_last
     from (
         select dependency, subsystem, key, upstream_subsystem, upstream_key from gaia.dependency

@@ -1,4 +1,4 @@
--- Runs: the jobs that have the same name in gaia.job.run. See docs/how-to/runs.md. A run has no row or counter, so its jobs share no lock.
+-- Runs: the jobs with the same name in gaia.job_family. See docs/how-to/runs.md. A run has no row or counter, so its jobs share no lock.
 --
 -- A row in gaia.run_cancellation cancels a run. Each claim reads it, so no job of the run starts after its commit. The rest of this file
 -- ends the jobs that no worker would claim soon, and asks running jobs to stop:
@@ -8,7 +8,10 @@
 
 -- Returns the jobs of a run. `offset 0` keeps the planner on the index lookup: see lookups.functions.sql.
 create or replace function gaia.jobs_of_run(the_run text) returns setof gaia.job
-language sql stable as $$ select * from gaia.job where run = the_run offset 0 $$;
+language sql stable as $$
+    select job.*
+    from (select subsystem, key from gaia.job_family where run = the_run offset 0) member, gaia.job_by_key(member.subsystem, member.key) job
+$$;
 
 -- Returns the dead letters that stand for jobs of a run. One whose key the ledger has stands for nothing.
 create or replace function gaia.dead_letters_of_run(the_run text) returns setof gaia.dead_letter
@@ -30,49 +33,36 @@ $$;
 create or replace function gaia.awaits_lifting(job gaia.job) returns boolean
 language plpgsql stable as $$
 begin
-    return job.attempt = 0 and not job.is_child and job.parent_key is null and (gaia.last_error(job.errors)).code = 'cancelled'
+    return job.attempt = 0 and (gaia.last_error(job.errors)).code = 'cancelled'
         and exists (
             select from gaia.run_cancellation
-            where hash = gaia.text_hash(job.run) and lift_seen_at is null and lifted_at > coalesce(job.retried_at, '-infinity'))
+            where hash = (
+                select gaia.text_hash(run) from gaia.job_family_of(job.subsystem, job.key) where not is_child and parent_key is null)
+              and lift_seen_at is null and lifted_at > coalesce(job.retried_at, '-infinity'))
         and not gaia.is_given_up(job) and not exists (select from gaia.dependencies_of(job.subsystem, job.key));
 end $$;
 
--- Whether any caller still needs a child's result: the caller is waiting for it, or has stopped and would call it again in a retry.
--- With `heeds_people`, we ignore callers that a person has cancelled, dropped or resolved as discarded.
-create or replace function gaia.is_wanted(child gaia.job, heeds_people boolean) returns boolean
-language plpgsql stable as $$
-begin
-    return exists (
-        select from gaia.calls_of(child.subsystem, child.key) step, gaia.job_by_key(step.subsystem, step.key) caller
-        where case
-            when caller.state = 'succeeded' or gaia.is_followed(step) or heeds_people and gaia.is_given_up(caller) then false
-            when step.state = 'skipped' or step.is_skipped then false
-            -- The caller is stuck in winding down, and will call nothing but its undos.
-            when caller.state = 'indeterminate' and caller.ends_as is not null and not starts_with(step.name, 'undo:') then false
-            -- An operator has given the call its result, or the call was undone. So it never uses this child again.
-            when child.state <> 'succeeded' and (gaia.is_done(step) or step.began = 0) then false
-            -- Another branch was chosen. The call is made again only if that branch has failed, and a retry reopens the group.
-            when step.state = 'withdrawn' and step.member_of is not null and (caller.finished_at is null or not exists (
-                select from gaia.steps_of(step.subsystem, step.key) chosen
-                where (chosen.name = step.member_of and chosen.kind = 'all'
-                    or chosen.member_of = step.member_of and chosen.state in ('failed', 'timed-out')) and not gaia.is_followed(chosen)))
-                then false
-            when caller.finished_at is null then step.finished_at is null
-            else not caller.is_child or gaia.is_wanted(caller, heeds_people) end);
-end $$;
-
 -- Returns the state that we show for a job in the summary of its run. It adds states such as 'skipped': see `RunSummary.counts`.
-create or replace function gaia.state_in_run(job gaia.job) returns text
+-- There is always one row. PostgreSQL inlines this function, so use it instead of gaia.state_in_run for many jobs.
+create or replace function gaia.shown_in_run(job gaia.job) returns table (state text)
 language sql stable as $$
     select case
         when gaia.is_not_needed(job.state, job.errors) then 'skipped'
-        when job.is_child and job.state in ('discarded', 'cancelled') and not gaia.is_wanted(job, false) then 'caught'
+        when job.state in ('discarded', 'cancelled') and (select is_child from gaia.job_family_of(job.subsystem, job.key))
+            and not gaia.is_result_wanted(job) then 'caught'
         when job.state = 'cancelled' and gaia.awaits_lifting(job) then 'queued'
         when job.waits_for = 'jobs' then gaia.wait_of(job.subsystem, job.key, job.waits_for)
-        when job.finished_at is null and (job.steps > 0 or job.group_name is not null)
+        when job.finished_at is null
+            and (job.waits_for = 'step' or (select group_name is not null from gaia.job_order_of(job.subsystem, job.key)))
             and gaia.needs_operator(job.subsystem, job.key) then 'blocked'
         else coalesce(gaia.wait_of(job.subsystem, job.key, job.waits_for), job.state) end
 $$;
+
+create or replace function gaia.state_in_run(job gaia.job) returns text
+language plpgsql stable as $$
+begin
+    return (select state from gaia.shown_in_run(job));
+end $$;
 
 -- Lists what the given jobs wait for, or have waited for. `place` counts from 0. After a fan-out, most dependencies belong to one job.
 -- The planner of a command's connection would then read the whole table for each job, so we forbid that here.
@@ -89,16 +79,26 @@ $$;
 create or replace function gaia.cancel_with_run(locked gaia.job) returns boolean
 language plpgsql as $$
 declare
-    reason constant text := gaia.run_cancel_reason(locked.run, locked.is_cleanup);
+    family pg_catalog.record;
 begin
-    if reason is null or locked.finished_at is not null or locked.ends_as is not null then
-        return false;
-    elsif locked.is_child and gaia.hand_over(locked) then
+    if locked.is_plain or locked.finished_at is not null then
         return false;
     end if;
-    perform gaia.cancel_at_once(locked.subsystem, locked.key, reason);
+    select gaia.run_cancel_reason(run, is_cleanup) as reason, is_child into family from gaia.job_family_of(locked.subsystem, locked.key);
+    if family.reason is null then
+        return false;
+    elsif (select ends_as is not null from gaia.ending_of(locked)) or family.is_child and gaia.spare_job(locked) then
+        return false;
+    end if;
+    perform gaia.cancel_at_once(locked.subsystem, locked.key, family.reason);
     return true;
 end $$;
+
+-- Whether a job has ended, and its run's cancellation leaves it alone. A job that a deploy has stopped must still wind down.
+create or replace function gaia.has_ended_for_good(job gaia.job) returns boolean
+language sql stable as $$
+    select case job.state when 'indeterminate' then not gaia.can_give_up(job, false) else job.finished_at is not null end
+$$;
 
 -- Cancels the next page of a run's jobs. The caller must lock `request` first. If a job is locked, we ask the leader to cancel it later.
 -- If an open transaction has locked the job's row in gaia.cancellation, we wait for it if `is_patient` is true, and else skip the job.
@@ -111,14 +111,18 @@ declare
     seen integer := 0;
     listed pg_catalog.record;
     locked gaia.job;
+    family gaia.job_family;
 begin
     select 0, 0, 0, true into cancelled, requested, spared, is_complete;
     for listed in
-        -- A job that a deploy has stopped has not ended for good, and must wind down.
-        select created_at, subsystem, key, finished_at is not null and not gaia.has_skipped_step(job) as has_ended, is_cleanup from gaia.job
-        where run = request.run and (created_at, subsystem, key) > (request.swept_time, request.swept_subsystem, request.swept_key)
-        order by created_at, subsystem, key
-        limit jobs_max
+        select member.*, gaia.has_ended_for_good(job) as has_ended
+        from (
+            select created_at, subsystem, key, is_cleanup from gaia.job_family
+            where run = request.run and (created_at, subsystem, key) > (request.swept_time, request.swept_subsystem, request.swept_key)
+            order by created_at, subsystem, key
+            limit jobs_max
+        ) member, gaia.job_by_key(member.subsystem, member.key) job
+        order by member.created_at, member.subsystem, member.key
     loop
         seen := seen + 1;
         continue when listed.has_ended;
@@ -130,10 +134,12 @@ begin
         if not found then
             is_complete := false;
             perform gaia.wake_later(listed.subsystem, listed.key);
+            continue;
         end if;
-        continue when locked.run is distinct from request.run or locked.finished_at is not null and not gaia.has_skipped_step(locked);
+        select * into family from gaia.job_family_of(locked.subsystem, locked.key);
+        continue when family.run is distinct from request.run or gaia.has_ended_for_good(locked);
         -- A child that we have handed over to a clean-up job takes its own children along, after we have listed them.
-        continue when locked.is_cleanup and not request.includes_cleanup or locked.is_child and gaia.hand_over(locked);
+        continue when family.is_cleanup and not request.includes_cleanup or family.is_child and gaia.spare_job(locked);
         if is_patient then
             perform gaia.cancel(locked.subsystem, locked.key, request.reason, false);
         elsif not gaia.cancel_at_once(locked.subsystem, locked.key, request.reason) then
@@ -182,7 +188,7 @@ begin
     set run = excluded.run, includes_cleanup = stored.includes_cleanup or excluded.includes_cleanup, swept_time = default,
         lifted_at = null, lift_seen_at = null
     returning stored.* into request;
-    perform gaia.spare_shared_children(run);
+    perform gaia.spare_jobs_of_run(run);
     select * into cancelled, requested, spared, is_complete from gaia.sweep_run(request, true);
     cancelled := cancelled + letters;
     is_known := exists (select from gaia.jobs_of_run(run)) or exists (select from gaia.dead_letters_of_run(run));

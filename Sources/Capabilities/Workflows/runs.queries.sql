@@ -5,9 +5,9 @@
 -- Lists the names of runs in order. We jump from one name to the next in the index, so we need not read all jobs of each run.
 -- @after is the last name of the previous page.
 with recursive name (run) as (
-    (select run from gaia.job where run ~>=~ @prefix::text and run ~>~ @after::text order by run using ~<~ limit 1)
+    (select run from gaia.job_family where run ~>=~ @prefix::text and run ~>~ @after::text order by run using ~<~ limit 1)
     union all
-    select next.run from name, lateral (select run from gaia.job where run ~>~ name.run order by run using ~<~ limit 1) next
+    select next.run from name, lateral (select run from gaia.job_family where run ~>~ name.run order by run using ~<~ limit 1) next
     where starts_with(next.run, @prefix)
 )
 select run from name where starts_with(run, @prefix) limit @limit::int8;
@@ -20,7 +20,7 @@ with recent as (
     select run, min(created_at) as started_at, sum(count(*)) over () = @jobs_max::int8 as has_more,
         row_number() over (order by min(created_at), run) = 1 as is_last
     from (
-        select created_at, run from gaia.job
+        select created_at, run from gaia.job_family
         where run <> '' and (created_at, run) < (gaia.moment(@cursor_microseconds), @cursor_run::text)
         order by created_at desc, run desc
         limit @jobs_max
@@ -28,7 +28,7 @@ with recent as (
     group by run
 ), judged as materialized (
     select *, starts_with(run, @prefix::text)
-        and not exists (select from gaia.job where job.run = recent.run and job.created_at < recent.started_at) as matches
+        and not exists (select from gaia.job_family job where job.run = recent.run and job.created_at < recent.started_at) as matches
     from recent
 )
 select run, gaia.microseconds(started_at) as microseconds, matches, has_more from judged where matches or is_last
@@ -38,18 +38,21 @@ order by started_at desc, run desc;
 -- null: state, jobs, finished_at, is_outlived, requested_at, reason, includes_cleanup, started_at
 -- Counts the jobs of each run by state, with its dead letters. A run without jobs gets one row with a null state.
 with named as materialized (
-    select run, exists (select from gaia.jobs_of_run(given.run) offset @counted_max) as is_cut,
+    select run, exists (select from gaia.job_family where run = given.run offset @counted_max) as is_cut,
         (select request from gaia.run_cancellation request where hash = gaia.text_hash(given.run) and lifted_at is null) as request
     from unnest(@runs::text[]) as given (run)
 )
 select run, state, jobs, finished_at, is_outlived, (request).requested_at, (request).reason, (request).includes_cleanup,
-    (select created_at from gaia.job where run = named.run order by created_at limit 1) as started_at, is_cut
+    (select created_at from gaia.job_family where run = named.run order by created_at limit 1) as started_at, is_cut
 from named
 left join lateral (
     select state, count(*) as jobs, max(finished_at) as finished_at, bool_and(outlived is true) as is_outlived
     from (
-        (select gaia.state_in_run(job) as state, finished_at, outlived from gaia.job
-        where run = named.run order by created_at desc, subsystem desc, key desc limit @counted_max)
+        (select shown.state, job.finished_at, member.outlived
+        from (
+            select subsystem, key, outlived from gaia.job_family
+            where run = named.run order by created_at desc, subsystem desc, key desc limit @counted_max
+        ) member, gaia.job_by_key(member.subsystem, member.key) job, gaia.shown_in_run(job) shown)
         union all
         (select gaia.letter_state_in_run(letter), at, false from gaia.dead_letters_of_run(named.run) letter limit @counted_max)
     ) counted
@@ -60,17 +63,23 @@ left join lateral (
 -- null: parent, started, finished, error_code, error_message
 -- Lists up to @oldest of the oldest jobs of a run, and then up to @newest of its @searched newest. Times are seconds since 1970.
 -- With @only_failures, we take only discarded and indeterminate jobs from the newest, those that ended first.
-select subsystem, key, type, gaia.state_in_run(job) as state, is_cleanup, is_called, parent_subsystem || '/' || parent_key as parent, steps,
-    jsonb_array_length(errors) as errors, date_part('epoch', created_at) as created,
+select job.subsystem, job.key, type, shown.state, is_cleanup, is_called, parent_subsystem || '/' || parent_key as parent,
+    (select steps from gaia.recorded_work(job.subsystem, job.key)) as steps,
+    jsonb_array_length(errors) as errors, date_part('epoch', job.created_at) as created,
     date_part('epoch', case when gaia.has_begun(job) then started_at end) as started, date_part('epoch', finished_at) as finished,
     (error).code as error_code, left((error).message, 500) as error_message
 from (
-    (select * from gaia.job where run = @run order by created_at, subsystem, key limit @oldest::int8)
+    (select * from gaia.job_family where run = @run order by created_at, subsystem, key limit @oldest::int8)
     union all
-    (select * from (select * from gaia.job where run = @run order by created_at desc, subsystem desc, key desc limit @searched) newest
-        where not @only_failures::bool or state in ('discarded', 'indeterminate') and gaia.state_in_run(newest) = state
-        order by case when @only_failures then finished_at else created_at end, subsystem, key limit @newest::int8)
-) job, lateral (
+    (select newest.*
+        from (select * from gaia.job_family where run = @run order by created_at desc, subsystem desc, key desc limit @searched) newest
+        left join lateral (
+            select finished_at from gaia.job_by_key(newest.subsystem, newest.key) job
+            where @only_failures::bool and state in ('discarded', 'indeterminate') and gaia.state_in_run(job) = state offset 0
+        ) failure on true
+        where not @only_failures or failure.finished_at is not null
+        order by coalesce(failure.finished_at, created_at), subsystem, key limit @newest::int8)
+) member, gaia.job_by_key(member.subsystem, member.key) job, gaia.shown_in_run(job) shown, lateral (
     select case when job.state <> 'succeeded' and (gaia.last_error(errors)).kind <> 'retried' then gaia.last_error(errors) end as error
 ) latest;
 

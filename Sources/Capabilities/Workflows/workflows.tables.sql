@@ -44,3 +44,15 @@ create index dependency_open on gaia.dependency (subsystem, key, upstream_subsys
 create index dependency_progress on gaia.dependency ((subsystem || '/' || key), progress) where progress <> 'done';
 create index dependency_on_failure on gaia.dependency ((subsystem || '/' || key)) where on_failure;
 create index dependency_blocked on gaia.dependency (subsystem, key) where state = 'blocked';
+
+-- The keys of upstream jobs that were not stored when the leader looked. Each has a note in gaia.noted_key, with the reason 'awaited'.
+-- Only the leader writes these rows and their notes: see watching.functions.sql.
+create table gaia.awaited_key (
+    subsystem text not null,
+    key text not null,
+    since timestamptz not null default now(),
+    -- When the leader looks again whether the job has arrived, and whether another job still waits for it.
+    check_at timestamptz not null default now(),
+    primary key (key, subsystem)
+) with (autovacuum_vacuum_scale_factor = 0.02);
+create index awaited_key_due on gaia.awaited_key (check_at);
