@@ -4,7 +4,7 @@
 create or replace function gaia.is_interval(expression text) returns boolean
 language sql immutable as $$ select starts_with(expression, '@every') $$;
 
--- Each schedule, with the figures that its alarms need, and its durations in milliseconds.
+-- Each schedule, with the figures that its alarms need.
 create or replace view gaia.cron_status as
 select case when paused then 0 else greatest(0, extract(epoch from now() - greatest(next_at, checked_at))) end::float8 as late_seconds,
     -- True if a tick has waited an hour for an earlier job. With catch_up 'all', ticks pile up unskipped, so `is_skipping` misses this.
@@ -23,8 +23,6 @@ select case when paused then 0 else greatest(0, extract(epoch from now() - great
         where name = cron.name and state = 'failed' and not is_given_up and at > coalesce((
             select at from gaia.cron_result where name = cron.name and state = 'succeeded' order by at desc limit 1), '-infinity')
     ) as failures,
-    gaia.to_ms(deadline) as deadline_ms, gaia.to_ms(debounce) as debounce_ms, gaia.to_ms(debounce_max) as debounce_max_ms,
-    gaia.to_ms(expires_in) as expires_in_ms,
     -- These come last, because a view can get new columns only at its end.
     cron.*
 from gaia.cron;
@@ -116,22 +114,9 @@ language sql as $$
     select reason, count(*), min(tick), max(tick), the_job from skip group by reason order by min(tick)
 $$;
 
--- Returns an unfinished job from an earlier run of the schedule, as SUBSYSTEM/KEY, or null. The job that the schedule created counts until
--- it ends. We ignore the run's other jobs if they need an operator, because the run has then failed and must not hold up later ticks.
--- We leave out `except_run`, whose jobs an operator wants to run again.
-create or replace function gaia.cron_predecessor(the_name text, except_run text default null) returns text
-language plpgsql stable as $$
-begin
-    return (
-        select max(unfinished.job) from gaia.cron_job, lateral (
-            select subsystem || '/' || key as job from gaia.job
-            where subsystem = cron_job.subsystem and key = cron_job.key and finished_at is null
-            union all
-            select subsystem || '/' || key from gaia.job
-            where run = cron_job.key and finished_at is null and not gaia.needs_operator(subsystem, key)
-            limit 1) unfinished
-        where cron_job.name = the_name and cron_job.key is distinct from except_run);
-end $$;
+-- Returns all options of a schedule's jobs, from its two columns.
+create or replace function gaia.with_subject(options jsonb, subject text) returns jsonb
+language sql stable as $$ select options || jsonb_strip_nulls(jsonb_build_object('subject', subject)) $$;
 
 -- Creates a job for a schedule. The job starts a run, whose name is the job's key. Returns false if another producer's job has that key.
 create or replace function gaia.cron_enqueue(schedule gaia.cron, the_key text, the_tick timestamptz) returns boolean
@@ -139,20 +124,18 @@ language plpgsql as $$
 declare
     the_subsystem constant text := split_part(schedule.type, '.', 1);
     the_producer constant text := 'cron ' || schedule.name;
+    options constant jsonb := gaia.with_expiry(gaia.with_subject(schedule.options, schedule.subject), the_tick)
+        || jsonb_build_object('run', the_key);
 begin
     perform gaia.free_keys(array[the_subsystem], array[the_key]);
-    -- The schedule may have been inserted by hand. So we leave `payload_hash` null, which makes the dispatcher validate the job.
+    -- The schedule may have been inserted by hand, so the dispatcher must validate the job.
     perform from gaia.insert_jobs(array[gaia.new_job(
-        the_subsystem, the_key, schedule.type, schedule.payload, state => 'scheduled', not_before => now(),
-        reply_to => schedule.reply_to, correlation_id => schedule.correlation_id, subject => schedule.subject,
-        producer => the_producer, sender => schedule.sender, run => the_key, headers => schedule.headers,
-        attempts_max => schedule.attempts_max, backoff => schedule.backoff, deadline => schedule.deadline,
-        expires_at => the_tick + schedule.expires_in, priority => schedule.priority, group_name => schedule.group_name,
-        group_skips => schedule.group_skips, debounce => schedule.debounce, debounce_max => schedule.debounce_max)]);
+        the_subsystem, the_key, schedule.type, schedule.payload, options, 'scheduled', the_producer, schedule.sender,
+        not_before => now(), is_normalised => false)]);
     if found then
         insert into gaia.scheduled_job (subsystem, key, due_at, reason) values (the_subsystem, the_key, now(), 'scheduled')
         on conflict do nothing;
-        if schedule.group_name is not null then
+        if options ? 'group' then
             perform gaia.reserve_places(array[the_subsystem], array[the_key]);
         end if;
     -- A job with this key exists. We go on only if it is this schedule's own: after a restore, its old message can have stored it again.
@@ -165,83 +148,6 @@ begin
         select run from gaia.cron_result where name = schedule.name and state = 'running' order by at offset 49));
     insert into gaia.cron_result (run, name) values (the_key, schedule.name);
     return true;
-end $$;
-
--- Works out the state of a schedule's run from its jobs, and returns `result` updated. The job with the worst state decides: the run has
--- failed as soon as one job needs an operator. If all its jobs are deleted, `check_at` becomes null.
-create or replace function gaia.judge_cron_run(result gaia.cron_result) returns gaia.cron_result
-language plpgsql stable as $$
-declare
-    jobs_max constant integer := 100000;
-    failed constant text[] := '{discarded, indeterminate, blocked}';
-    -- The current state of the job that made the run count as failed or cancelled at the last check.
-    cause constant text := (select gaia.state_in_run(job) from gaia.job_by_key(result.subsystem, result.key) job where run = result.run);
-    worst record;
-begin
-    if cause = any (failed) and result.state = 'failed'
-        and (cause <> 'discarded' or (select not is_dropped from gaia.job_by_key(result.subsystem, result.key))) then
-        result.is_given_up := false;
-        return result;
-    end if;
-    select subsystem, key, count(*) over () as jobs, is_given_up,
-        case when shown = any (failed) then 1 when finished_at is null then 2 when shown = 'cancelled' then 3 else 4 end as rank,
-        case when shown = 'blocked' then shown when shown <> 'succeeded' then (gaia.last_error(errors)).code end as code
-    into worst
-    from (
-        select *, case when state = 'succeeded' then state else gaia.state_in_run(job) end as shown,
-            is_dropped as is_given_up
-        from gaia.job where run = result.run order by created_at desc limit jobs_max
-    ) latest
-    order by rank, is_given_up, created_at limit 1;
-    if not found then
-        result.check_at := null;
-        result.state := case result.state when 'running' then 'unknown' else result.state end;
-    -- If retention has deleted the job that made the run failed or cancelled, the remaining jobs could make the run look successful.
-    -- So in that case we keep the run's state, unless another job has failed.
-    elsif result.key is null or cause is not null or worst.rank = 1 then
-        result.state := case worst.rank when 1 then 'failed' when 2 then 'running' when 3 then 'cancelled'
-            else case when worst.jobs < jobs_max then 'succeeded' else 'unknown' end end;
-        result.subsystem := case when worst.rank in (1, 3) then worst.subsystem end;
-        result.key := case when worst.rank in (1, 3) then worst.key end;
-        result.code := case when worst.rank in (1, 3) then worst.code end;
-        result.is_given_up := worst.is_given_up;
-    end if;
-    return result;
-end $$;
-
--- Updates the states of the runs in gaia.cron_result that are due for a check. We stop after about 100 ms, so that no tick is late.
--- No state is final: a run's job can still be in the broker, or be retried. So we check a run at growing intervals until its jobs are gone.
-create or replace function gaia.judge_cron_runs(the_term bigint) returns integer
-language plpgsql set enable_seqscan = off set jit = off as $$
-declare
-    result gaia.cron_result;
-    began timestamptz;
-    judged integer := 0;
-begin
-    for result in
-        select * from gaia.cron_result
-        where check_at <= now() and exists (select from gaia.leader where term = the_term)
-        order by check_at limit 500
-        for no key update skip locked
-    loop
-        began := clock_timestamp();
-        exit when judged > 0 and began > statement_timestamp() + interval '100 milliseconds';
-        result := gaia.judge_cron_run(result);
-        update gaia.cron_result
-        set state = result.state, subsystem = result.subsystem, key = result.key, code = result.code,
-            is_given_up = result.is_given_up, checked_at = now(),
-            check_at = case when result.check_at is not null then now() + greatest(
-                '1 second', (clock_timestamp() - began) * 50,
-                least((now() - at) / 10, case when result.state in ('running', 'failed') then interval '30 seconds' else '1 hour' end)) end
-        where run = result.run;
-        -- A schedule keeps rows for its latest 50 runs that have ended.
-        delete from gaia.cron_result where run = any (array(
-            select run from gaia.cron_result where run = any (array(
-                select run from gaia.cron_result where name = result.name and state <> 'running' order by at desc offset 50))
-            for update skip locked));
-        judged := judged + 1;
-    end loop;
-    return judged;
 end $$;
 
 -- Handles a due schedule. `ticks` comes from gaia.cron_ticks, and its first `outdated` are too old to catch up on. If there are such ticks,

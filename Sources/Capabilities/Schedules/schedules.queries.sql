@@ -33,26 +33,19 @@ select outcome, job from gaia.cron_run(@name, @id, @ignores_overlap);
 select gaia.judge_cron_runs(@term);
 
 -- name: cronPut :one
--- null: @reply_to, @correlation_id, @subject, @deadline_ms, @backoff, @group_name, @debounce_ms, @debounce_max_ms, @expires_in_ms
--- null: @headers
+-- null: @options
 -- Adds or changes a schedule. If its times change (@moves_ticks), we reset its next tick. If the leader had paused the schedule because of
 -- a fault, we resume it. A pause by an operator stays.
 -- @first_tick is a local time.
-insert into gaia.cron (
-    name, expression, zone, type, payload, catch_up, overlap, next_at, reply_to, correlation_id, subject, attempts_max, deadline,
-    backoff, priority, group_name, group_skips, debounce, debounce_max, expires_in, sender, headers)
+insert into gaia.cron (name, expression, zone, type, payload, catch_up, overlap, next_at, subject, options, sender)
 values (
     @name, @expression, @zone, @type, @payload, @catch_up, @overlap,
-    gaia.cron_moment(now(), @zone, @first_tick::text::timestamp, @is_hourly), @reply_to, @correlation_id, @subject, @attempts_max,
-    gaia.from_ms(@deadline_ms), @backoff, @priority::int4, @group_name, @group_skips, gaia.from_ms(@debounce_ms),
-    gaia.from_ms(@debounce_max_ms), gaia.from_ms(@expires_in_ms), @sender, @headers::text::jsonb)
+    gaia.cron_moment(now(), @zone, @first_tick::text::timestamp, @is_hourly), @options::text::jsonb ->> 'subject',
+    coalesce(@options::text::jsonb - 'subject', '{}'), @sender)
 on conflict (name) do update
 set expression = excluded.expression, zone = excluded.zone, type = excluded.type, payload = excluded.payload,
-    catch_up = excluded.catch_up, overlap = excluded.overlap, reply_to = excluded.reply_to,
-    correlation_id = excluded.correlation_id, subject = excluded.subject, attempts_max = excluded.attempts_max,
-    deadline = excluded.deadline, backoff = excluded.backoff, priority = excluded.priority,
-    group_name = excluded.group_name, group_skips = excluded.group_skips, debounce = excluded.debounce,
-    debounce_max = excluded.debounce_max, expires_in = excluded.expires_in, sender = excluded.sender, headers = excluded.headers,
+    catch_up = excluded.catch_up, overlap = excluded.overlap, subject = excluded.subject, options = excluded.options,
+    sender = excluded.sender,
     next_at = case when @moves_ticks then excluded.next_at else cron.next_at end,
     waits_for = case when not @moves_ticks and excluded.overlap = 'wait' then cron.waits_for end,
     retry_at = null,
@@ -99,11 +92,9 @@ where cron.name = @name;
 
 -- name: cronShow :optional
 -- returns: CronRecord
--- null: reply_to, correlation_id, subject, backoff, attempts_max, deadline_ms, expires_in_ms, group_name, debounce_ms, debounce_max_ms
--- null: fault, last_at, waits_for, headers
-select name, expression, zone, type, payload, catch_up, overlap, reply_to, correlation_id, subject, backoff,
-    nullif(attempts_max, 0) as attempts_max, deadline_ms, expires_in_ms, priority, group_name, group_skips, debounce_ms, debounce_max_ms,
-    paused, fault, next_at, last_at, waits_for, late_seconds, skipped, failures, headers::text as headers
+-- null: options, fault, last_at, waits_for
+select name, expression, zone, type, payload, catch_up, overlap, nullif(gaia.with_subject(options, subject), '{}')::text as options,
+    paused, fault, next_at, last_at, waits_for, late_seconds, skipped, failures
 from gaia.cron_status where name = @name;
 
 -- name: cronSkips :many
@@ -133,11 +124,9 @@ limit @limit;
 
 -- name: cronPage :many
 -- returns: CronRecord
--- null: reply_to, correlation_id, subject, backoff, attempts_max, deadline_ms, expires_in_ms, group_name, debounce_ms, debounce_max_ms
--- null: fault, last_at, waits_for, headers
-select name, expression, zone, type, payload, catch_up, overlap, reply_to, correlation_id, subject, backoff,
-    nullif(attempts_max, 0) as attempts_max, deadline_ms, expires_in_ms, priority, group_name, group_skips, debounce_ms, debounce_max_ms,
-    paused, fault, next_at, last_at, waits_for, late_seconds, skipped, failures, headers::text as headers
+-- null: options, fault, last_at, waits_for
+select name, expression, zone, type, payload, catch_up, overlap, nullif(gaia.with_subject(options, subject), '{}')::text as options,
+    paused, fault, next_at, last_at, waits_for, late_seconds, skipped, failures
 from gaia.cron_status where name > @after order by name limit @limit;
 
 -- name: cronRemove :count
@@ -167,4 +156,4 @@ select name from pg_timezone_names order by name;
 
 -- name: subsystemFairSchedule :optional
 -- Returns a schedule of this subsystem whose jobs have a priority or a group, and so need the mode 'fair'.
-select name from gaia.cron where split_part(type, '.', 1) = @subsystem and (priority <> 0 or group_name is not null) order by name limit 1;
+select name from gaia.cron where split_part(type, '.', 1) = @subsystem and options ?| '{priority,group}' order by name limit 1;

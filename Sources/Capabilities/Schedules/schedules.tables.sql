@@ -11,22 +11,10 @@ create table gaia.cron (
     zone text not null,
     type text not null,
     payload text not null,
-    headers gaia.headers,
-    reply_to text,
-    correlation_id text,
+    -- It is not among the options, because an erasure looks for it.
     subject text,
     -- Who has set the schedule. Its jobs run with that sender's grants: see senders.functions.sql.
     sender text not null default 'sql',
-    attempts_max integer not null default 0,
-    -- Each job expires this long after its tick.
-    expires_in interval,
-    deadline interval,
-    backoff text,
-    priority smallint not null default 0 check (priority between -100 and 100),
-    group_name text check (octet_length(group_name) between 1 and 200),
-    group_skips boolean not null default false,
-    debounce interval,
-    debounce_max interval,
     -- Which missed ticks still create a job after a time without a dispatcher: none ('skip'), the last one, or all.
     catch_up text not null default 'last' check (catch_up in ('skip', 'last', 'all')),
     -- What a tick does while an earlier job of the schedule has not ended.
@@ -51,6 +39,8 @@ create table gaia.cron (
     skipped bigint not null default 0,
     -- The workers that have declared it at their start. Null if none ever has. Each declaration removes the ids of deleted workers.
     declared_by bigint[],
+    -- The other options of its jobs: see inserting.functions.sql. With `expires_in_ms`, each job expires that long after its tick.
+    options jsonb not null default '{}',
     -- An infinite time in one schedule would make the query for due schedules fail.
     constraint cron_time check (isfinite(next_at))
 );

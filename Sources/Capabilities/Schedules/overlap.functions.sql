@@ -1,14 +1,28 @@
--- What lower folders ask about schedules. Schema.swift says why this has a file of its own.
+-- Keeps the ticks of a schedule from overlapping, also when an operator runs an old one again.
 
--- Reads the time from a cron job's key, such as 'cron/backup/2026-05-01T03:00Z'. Null for other keys, or if the schedule does not exist.
-create or replace function gaia.tick_of(the_subsystem text, the_key text) returns timestamptz
+-- Returns the job that has started a run, and so has the run's name as its key.
+create or replace function gaia.first_job_of(the_run text) returns setof gaia.job
+language sql stable as $$
+    select job.*
+    from (select subsystem from gaia.job_family where key = the_run and run || '' = the_run offset 0) member,
+        gaia.job_by_key(member.subsystem, the_run) job
+$$;
+
+-- Returns an unfinished job from an earlier run of the schedule, as SUBSYSTEM/KEY, or null. The job that the schedule created counts until
+-- it ends. We ignore the run's other jobs if they need an operator, because the run has then failed and must not hold up later ticks.
+-- We leave out `except_run`, whose jobs an operator wants to run again.
+create or replace function gaia.cron_predecessor(the_name text, except_run text default null) returns text
 language plpgsql stable as $$
-declare
-    parts constant text[] := regexp_match(the_key, '^cron/(.+)/([0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}(?::[0-9]{2}){1,2}Z)$');
 begin
-    return (select parts[2]::timestamptz from gaia.cron where name = parts[1] and split_part(type, '.', 1) = the_subsystem);
-exception when data_exception then
-    return null;
+    return (
+        select max(unfinished.job) from gaia.cron_job, lateral (
+            select subsystem || '/' || key as job from gaia.job
+            where subsystem = cron_job.subsystem and key = cron_job.key and finished_at is null
+            union all
+            select job.subsystem || '/' || job.key from gaia.job_family member, gaia.job_by_key(member.subsystem, member.key) job
+            where member.run = cron_job.key and job.finished_at is null and not gaia.needs_operator(job.subsystem, job.key)
+            limit 1) unfinished
+        where cron_job.name = the_name and cron_job.key is distinct from except_run);
 end $$;
 
 -- Returns the schedule whose tick has started this run, if its ticks must not overlap. Otherwise null.
@@ -25,7 +39,7 @@ begin
         select min(schedule.name)
         from generate_series(2, cardinality(parts) - 1) last_part, lateral (
             select name from gaia.cron where name = array_to_string(parts[2:last_part], '/') and overlap <> 'allow' offset 0) schedule
-        where exists (select from gaia.job where run = the_run and key = the_run and producer = 'cron ' || schedule.name));
+        where exists (select from gaia.first_job_of(the_run) where producer = 'cron ' || schedule.name));
 end $$;
 
 -- Returns an unfinished job of another tick that keeps the jobs of this run from running again, as SUBSYSTEM/KEY, or null.
@@ -49,7 +63,7 @@ begin
         where schedule is not null order by schedule, run
     loop
         perform from gaia.cron where name = tick.schedule for no key update;
-        insert into gaia.cron_job select tick.schedule, subsystem, key from gaia.job where run = tick.run and key = tick.run
+        insert into gaia.cron_job select tick.schedule, subsystem, key from gaia.first_job_of(tick.run)
         on conflict do nothing;
     end loop;
 end $$;
@@ -63,21 +77,12 @@ begin
     return query
     with ticks as materialized (
         select run, array_agg(name) as names, gaia.exclusive_schedule(run) as schedule
-        from unnest(jobs) name, gaia.job_named(name) where starts_with(run, 'cron/') group by run
+        from unnest(jobs) name, gaia.job_family_of(split_part(name, '/', 1), substr(name, strpos(name, '/') + 1))
+        where starts_with(run, 'cron/') group by run
     ), judged as materialized (
         select *, gaia.overlapping_job(run) as running from ticks where schedule is not null
     )
     select unnest(names), coalesce(running, first_job)
     from (select *, first_value(names[1]) over (partition by schedule order by running is not null, run) as first_job from judged) ranked
     where running is not null or first_job <> names[1];
-end $$;
-
--- Whom a schedule is for, as hashes like those in gaia.job.people. Null if there is no such schedule.
-create or replace function gaia.people_of_schedule(the_name text) returns bigint[]
-language plpgsql stable as $$
-begin
-    return (
-        select array(
-            select hashtextextended(person, 0) from unnest(gaia.people_in(type, payload) || subject::text) person where person is not null)
-        from gaia.cron where name = the_name);
 end $$;
