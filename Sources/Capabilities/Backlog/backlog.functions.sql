@@ -1,4 +1,4 @@
--- How jobs enter and leave the backlog. See picking.functions.sql for how we choose the next ones.
+-- How jobs enter the backlog. See picking.functions.sql for how we choose the next ones, and settling.functions.sql for how they leave.
 --
 --                  ┌─▶ behind ─┐    ┌── away, limited, blocked ◀──┐
 --   gaia.admit ────┴───────────┴─▶ ready ── gaia.pick ─▶ taken ── gaia.settle ─▶ deleted
@@ -45,18 +45,6 @@ begin
     return clock;
 end $$;
 
--- Whether this worker and epoch may claim a job. If the job is in the backlog or has a group, they must have picked it.
--- If `the_worker` is null, any worker's pick counts.
--- The function is volatile, so that it sees changes that were committed while the caller waited for the job's lock.
-create or replace function gaia.backlog_allows(the_subsystem text, the_key text, the_group text, the_worker bigint, the_epoch integer)
-returns boolean
-language plpgsql as $$
-begin
-    return coalesce((
-        select state = 'taken' and (the_worker is null or worker = the_worker and epoch = the_epoch)
-        from gaia.backlog where key = the_key and subsystem = the_subsystem), the_group is null);
-end $$;
-
 create or replace function gaia.is_in_backlog(the_subsystem text, the_key text) returns boolean
 language sql stable as $$
     select exists (select from gaia.backlog where key = the_key and subsystem = the_subsystem)
@@ -68,8 +56,8 @@ language sql immutable as $$ select job.crashes >= 2 $$;
 
 -- The priority by which the backlog sorts a job. A job that must run alone starts before all others, so it gets a priority far above
 -- those that a producer can set. The number only sorts. To find out whether a job must run alone, read `must_run_alone`.
-create or replace function gaia.backlog_priority(j gaia.job) returns smallint
-language sql immutable as $$ select (case when gaia.must_run_alone(j) then 2000 else j.priority end)::smallint $$;
+create or replace function gaia.backlog_priority(job gaia.job, own_priority smallint) returns smallint
+language sql immutable as $$ select (case when gaia.must_run_alone(job) then 2000 else own_priority end)::smallint $$;
 
 create or replace function gaia.weight_of(the_subsystem text, the_subject text) returns double precision
 language plpgsql stable as $$
@@ -106,34 +94,30 @@ begin
     perform pg_notify('gaia_backlog', clock.subsystem);
 end $$;
 
--- Adds stored jobs that can start to the backlog, in the order of `keys`. A job that is there already keeps its place. We skip jobs that
--- another transaction has locked. Returns the keys of the jobs that we handled: they no longer need a message in the broker.
-create or replace function gaia.admit(the_subsystem text, keys text[]) returns text[]
+-- Gives locked jobs their rows in the backlog, for gaia.admit. `places` has their ctids. Returns the keys of the jobs that must be
+-- cancelled, that are ready, and that are debounced, and the groups that a job has joined.
+create or replace function gaia.enter_backlog(
+    the_subsystem text, places tid[], out cancelled text[], out ready text[], out groups text[], out debounced text[])
 language plpgsql as $$
-declare
-    clock constant gaia.backlog_clock := gaia.lock_backlog(the_subsystem);
-    admitted text[];
-    due text[];
-    cancelled text[];
-    ready text[];
-    groups text[];
-    debounced text[];
 begin
     with takeable as materialized (
-        select locked.*, given.number, not is_undoing and coalesce(
-            (select reason from gaia.cancellation where subsystem = the_subsystem and key = locked.key), run_reason) is not null
-            as is_cancelled
-        from unnest(keys) with ordinality as given (key, number)
+        select job.*, given.number
+        from unnest(places) with ordinality as given (row_id, number)
         cross join lateral (
-            select key, type, subject, gaia.backlog_priority(job) as priority, gaia.must_run_alone(job), group_name, state, is_undoing,
+            select key, type, subject, gaia.backlog_priority(job, coalesce(priority, 0::smallint)) as priority, gaia.must_run_alone(job),
+                group_name, state, least(now(), not_before) as since,
                 least(now(), case when state = 'queued' and claimed_at is null and retried_at is null
                     then nullif(queued_at, '-infinity') end) as ready_at,
                 debounce is not null and claimed_at is null and retried_at is null as is_replaceable,
-                gaia.run_cancel_reason(run, is_cleanup) as run_reason, least(now(), not_before) as since
-            from gaia.job
-            where subsystem = the_subsystem and key = given.key and gaia.is_takeable(job)
-            for no key update skip locked
-        ) locked
+                undo_reason is null and coalesce(
+                    (select reason from gaia.cancellation where subsystem = the_subsystem and key = job.key), cancel_reason) is not null
+                    as is_cancelled
+            from gaia.job left join lateral (
+                select priority, group_name, debounce, undo_reason, cancel_reason
+                from gaia.job_order_of(job.subsystem, job.key), gaia.terms_of_start(job) where not job.is_plain offset 0) attached on true
+            where job.ctid = given.row_id
+            offset 0
+        ) job
     ), entered as (
         insert into gaia.backlog (
             subsystem, key, type, subject, priority, must_run_alone, group_name, state, position, turn, is_replaceable, ready_at, since)
@@ -152,28 +136,52 @@ begin
         where backlog.state in ('new', 'blocked') or backlog.state = 'away' and backlog.not_before is null
         returning key, group_name, state, is_replaceable
     )
-    select array(select key from takeable), array(select key from takeable where state in ('scheduled', 'retrying')),
-        array(select key from takeable where is_cancelled), array_agg(key) filter (where state = 'ready'),
+    select array(select key from takeable where is_cancelled), array_agg(key) filter (where state = 'ready'),
         array_agg(group_name) filter (where state = 'behind'), array_agg(key) filter (where is_replaceable)
-    into admitted, due, cancelled, ready, groups, debounced
+    into cancelled, ready, groups, debounced
     from entered;
+end $$;
 
-    if due <> '{}' then
+-- Adds stored jobs that can start to the backlog, in the order of `keys`. A job that is there already keeps its place. We skip jobs that
+-- another transaction has locked. Returns the keys of the jobs that we handled: they no longer need a message in the broker.
+create or replace function gaia.admit(the_subsystem text, keys text[]) returns text[]
+language plpgsql as $$
+declare
+    clock constant gaia.backlog_clock := gaia.lock_backlog(the_subsystem);
+    admitted text[];
+    due text[];
+    plain text[];
+    places tid[];
+    entered record;
+begin
+    select coalesce(array_agg(key order by number), '{}'), array_agg(row_id order by number),
+        array_agg(key) filter (where state in ('scheduled', 'retrying')), array_agg(key) filter (where is_plain)
+    into admitted, places, due, plain
+    from unnest(keys) with ordinality as given (key, number), lateral (
+        select ctid as row_id, state, is_plain from gaia.job
+        where subsystem = the_subsystem and key = given.key and gaia.is_takeable(job)
+        for no key update skip locked) locked;
+
+    entered := gaia.enter_backlog(the_subsystem, places);
+    if due is not null then
         perform gaia.queue_jobs(array_fill(the_subsystem, array[cardinality(due)]), due, has_message => false);
     end if;
-    if cancelled <> '{}' then
+    if plain is not null then
+        perform gaia.attach(array_fill(the_subsystem, array[cardinality(plain)]), plain);
+    end if;
+    if entered.cancelled <> '{}' then
         perform gaia.cancel(the_subsystem, given.key, coalesce(
             (select reason from gaia.cancellation_by_key(the_subsystem, given.key)),
-            (select gaia.run_cancel_reason(run, is_cleanup) from gaia.job_by_key(the_subsystem, given.key))), false)
-        from unnest(cancelled) as given (key);
+            (select cancel_reason from gaia.job_by_key(the_subsystem, given.key) job, gaia.terms_of_start(job))), false)
+        from unnest(entered.cancelled) as given (key);
     end if;
-    if debounced is not null then
-        perform gaia.debounce(the_subsystem, groups, debounced), pg_notify('gaia_backlog', the_subsystem);
+    if entered.debounced is not null then
+        perform gaia.debounce(the_subsystem, entered.groups, entered.debounced), pg_notify('gaia_backlog', the_subsystem);
     end if;
-    if groups is not null then
-        ready := ready || gaia.advance_groups(the_subsystem, groups);
+    if entered.groups is not null then
+        entered.ready := entered.ready || gaia.advance_groups(the_subsystem, entered.groups);
     end if;
-    perform gaia.open_lanes(clock, ready);
+    perform gaia.open_lanes(clock, entered.ready);
     return admitted;
 end $$;
 
@@ -194,7 +202,7 @@ begin
     into stored
     from unnest(subsystems, keys, reply_tos, correlation_ids) with ordinality as given (subsystem, key, reply_to, correlation_id, number)
     cross join lateral (
-        -- The test of `xmin` keeps only the jobs that this transaction has inserted or updated.
+        -- The test of `xmin` keeps only the jobs that this transaction has inserted or updated. None of them is plain.
         select reply_to, correlation_id, finished_at, not_before from gaia.job
         where subsystem = given.subsystem and key = given.key and xmin = pg_current_xact_id_if_assigned()::xid limit 1
     ) job;
@@ -233,272 +241,4 @@ begin
         admitted := admitted + cardinality(gaia.admit(batch.subsystem, batch.keys));
     end loop;
     return admitted;
-end $$;
-
--- Ends deliveries from the backlog. Each row is deleted, put back or kept, depending on its job's state. A repeated call is harmless.
--- - taken_ats: identifies each delivery; we skip a row whose `taken_at` differs. Pass null for a row that no worker has taken, to remove
---   it if its job has ended.
--- - is_published: whether the caller has published the results. If false, we tell the leader to publish them. We then also skip jobs that
---   another transaction has locked; gaia.sweep_backlog settles them later.
--- - pause: how long a job that we put back must wait before a worker can take it again.
-create or replace function gaia.settle(
-    the_subsystem text, keys text[], taken_ats timestamptz[], is_published boolean, pause interval default null) returns void
-language plpgsql as $$
-declare
-    clock constant gaia.backlog_clock := gaia.lock_backlog(the_subsystem);
-    settled pg_catalog.record;
-    revived pg_catalog.text[];
-begin
-    with seen as materialized (
-        select entry.*, job.token, job.worker as owner, job.epoch as owner_epoch, job.new_priority, job.finished_at, job.is_due,
-            job.must_run_alone, job.state is not distinct from 'succeeded' as has_succeeded,
-            -- The time between the pick and the claim does not count as slot time that the subject has used.
-            case when job.claimed_at >= entry.taken_at then job.claimed_at - entry.taken_at else '0' end as idle,
-            case when job.state is null or job.finished_at is not null and (entry.state = 'replaced' or not job.blocks) then 'deleted'
-                when job.finished_at is not null then case when entry.state in ('new', 'behind') then 'behind' else 'blocked' end
-                when entry.state <> 'taken' then entry.state
-                when job.state = 'running' and gaia.epoch_lives(job.worker, job.epoch) then 'taken'
-                when not job.is_due or pause is not null then 'away'
-                else 'ready' end as becomes
-        from unnest(keys, taken_ats) as given (key, taken_at)
-        cross join lateral (
-            select ctid as row_id, key, subject, priority, group_name, state, position, turn, limit_name, worker, epoch, taken_at
-            from gaia.backlog
-            where key = given.key and subsystem = the_subsystem and taken_at is not distinct from given.taken_at
-            limit 1
-        ) entry
-        left join lateral (
-            select state, token, worker, epoch, (not_before > now()) is not true as is_due, claimed_at, finished_at,
-                gaia.backlog_priority(job) as new_priority, gaia.must_run_alone(job),
-                case when entry.group_name is null or state = 'succeeded' then false else gaia.blocks_group(job) end as blocks
-            from gaia.job where subsystem = the_subsystem and key = given.key
-            limit 1
-        ) job on true
-        where case when is_published or job.state is null then true
-            -- We must lock the job to have its result published. Skip it if its token has changed: a worker has claimed it meanwhile.
-            else exists (
-                select from gaia.job locked
-                where subsystem = the_subsystem and key = given.key and token = job.token for no key update skip locked) end
-    ), deleted as (
-        delete from gaia.backlog where key = any (array(select key from seen where becomes = 'deleted')) and subsystem = the_subsystem
-    ), kept as (
-        update gaia.backlog
-        set state = becomes, priority = new_priority, not_before = case when becomes = 'away' and is_due then now() + pause end,
-            worker = case becomes when 'taken' then owner end, epoch = case becomes when 'taken' then owner_epoch end,
-            request = case becomes when 'taken' then '' end, taken_at = case becomes when 'taken' then seen.taken_at end,
-            must_run_alone = seen.must_run_alone, is_replaceable = false, ready_at = now()
-        from seen
-        where backlog.ctid = row_id and becomes <> 'deleted'
-          and (becomes <> seen.state or becomes = 'taken' and (seen.worker, seen.epoch) <> (owner, owner_epoch)
-            -- A debounced job that ended while it waited must lose `is_replaceable`. If it became 'replaced', nothing would remove its row.
-            or finished_at is not null and is_replaceable)
-    )
-    select array_agg(key) filter (where becomes = 'ready' and state = 'taken') as ready,
-        array_agg(key) filter (where state = 'taken' and finished_at is not null and not is_published) as unpublished,
-        array_agg(group_name) filter (where group_name is not null and becomes in ('deleted', 'behind')) as groups,
-        max(token) filter (where group_name is not null and becomes = 'deleted') as token,
-        jsonb_object_agg(turn, key) filter (where has_replaced_others and has_succeeded) as key_by_turn,
-        array_agg(turn) filter (where has_replaced_others and not has_succeeded) as failed_turns,
-        array_agg(subject) filter (where frees_slot) as subjects, array_agg(priority) filter (where frees_slot) as priorities,
-        array_agg(taken_at) filter (where frees_slot) as starts,
-        array_agg(least(finished_at, clock_timestamp()) - idle) filter (where frees_slot) as ends,
-        array_agg(limit_name) filter (where limit_name is not null and becomes <> state) as limit_names
-    into settled
-    from (
-        select *, state = 'taken' and becomes <> 'taken' as frees_slot,
-            turn <> position and state <> 'replaced' and becomes = 'deleted' as has_replaced_others
-        from seen) seen;
-
-    if settled.subjects is not null then
-        perform gaia.charge(clock, settled.subjects, settled.priorities, settled.starts, settled.ends);
-    end if;
-    if settled.unpublished is not null then
-        perform gaia.publish_now(the_subsystem, key) from unnest(settled.unpublished) as key;
-    end if;
-    -- A debounced job shares its `turn` value with the jobs that it has replaced, and with no other job in any subsystem. If it succeeded,
-    -- the replaced jobs end with its result. Otherwise they wait again, and the latest of them replaces the others.
-    if settled.key_by_turn is not null then
-        update gaia.backlog set replaced_by = settled.key_by_turn ->> turn::text
-        where state = 'replaced' and turn = any (array(select jsonb_object_keys(settled.key_by_turn)::bigint));
-        perform gaia.end_replaced(the_subsystem);
-    end if;
-    if settled.failed_turns is not null then
-        with changed as (
-            update gaia.backlog set state = 'behind', turn = position, is_replaceable = true
-            where state = 'replaced' and turn = any (settled.failed_turns) and replaced_by is null
-            returning key
-        )
-        select array_agg(key) into revived from changed;
-        perform gaia.debounce(the_subsystem, settled.groups, revived), pg_notify('gaia_backlog', the_subsystem);
-    end if;
-    if settled.limit_names is not null then
-        -- `subsystem || ''` keeps PostgreSQL from using the index limit_wait_due instead of the primary key.
-        update gaia.limit_wait set opens_at = paid_until
-        where name = any (settled.limit_names) and subsystem || '' = the_subsystem and opens_at > paid_until;
-        perform pg_notify('gaia_backlog', the_subsystem);
-    end if;
-    if settled.groups is not null then
-        update gaia.backlog_clock set token = settled.token where subsystem = the_subsystem and token < settled.token;
-        settled.ready := settled.ready || gaia.advance_groups(the_subsystem, settled.groups);
-    end if;
-    if settled.ready is not null then
-        perform gaia.open_lanes(clock, settled.ready);
-    end if;
-end $$;
-
--- Like gaia.settle, for jobs that this transaction has made 'succeeded'. The caller must see to it that their results are published.
--- Most rows can simply be deleted, without reading their jobs. `state || ''` keeps PostgreSQL from choosing an index by the state.
-create or replace function gaia.settle_succeeded(the_subsystem text, keys text[]) returns void
-language plpgsql as $$
-declare
-    clock constant gaia.backlog_clock := gaia.lock_backlog(the_subsystem);
-    freed record;
-begin
-    with deleted as (
-        delete from gaia.backlog
-        where key = any (keys) and subsystem = the_subsystem and state || '' = 'taken' and num_nonnulls(group_name, limit_name) = 0
-        returning subject, priority, taken_at
-    )
-    select coalesce(sum(count), 0) as jobs, array_agg(subject) as subjects, array_agg(priority) as priorities,
-        array_agg(taken_at) as starts, array_agg(now()) as ends, array_agg(count) as counts
-    into freed
-    from (select subject, priority, taken_at, count(*) from deleted group by subject, priority, taken_at) alike;
-    if freed.jobs > 0 then
-        perform gaia.charge(clock, freed.subjects, freed.priorities, freed.starts, freed.ends, freed.counts);
-    end if;
-    if freed.jobs < cardinality(keys) then
-        perform gaia.settle(the_subsystem, array_agg(entry.key), array_agg(taken_at), true)
-        from unnest(keys) as given (key), gaia.backlog_by_key(the_subsystem, given.key) entry;
-    end if;
-end $$;
-
--- Puts back jobs that a worker has picked but cannot run, because it lacks one of their roots. Each job keeps its turn, and moves to a lane
--- that such workers skip. So this happens once for a job, however long it waits. A repeated call is harmless.
--- - root_lists: for each job its roots, with commas between them.
-create or replace function gaia.leave(the_subsystem text, keys text[], taken_ats timestamptz[], root_lists text[]) returns void
-language plpgsql as $$
-declare
-    left_keys text[];
-begin
-    perform gaia.lock_backlog(the_subsystem);
-    with marked as (
-        update gaia.backlog set roots = string_to_array(root_lists[array_position(keys, key)], ',')
-        where key = any (keys) and subsystem = the_subsystem and taken_at + interval '0' = taken_ats[array_position(keys, key)]
-        returning key
-    )
-    select array_agg(key) into left_keys from marked;
-    if gaia.has_limits(the_subsystem) then
-        perform gaia.spend_limits(the_subsystem, left_keys, is_refund => true);
-    end if;
-    perform gaia.settle(the_subsystem, keys, taken_ats, false);
-end $$;
-
--- Adds the run time of ended deliveries to their subjects' used slot time (`pass`), and reopens lanes that waited for a job to end. We
--- never put a subject more than ten minutes of slot time ahead of the others, so a jump of the clock cannot starve it for long.
--- - counts: how many deliveries each element stands for. Null if each stands for one.
-create or replace function gaia.charge(
-    clock gaia.backlog_clock, subjects text[], priorities smallint[], starts timestamptz[], ends timestamptz[],
-    counts bigint[] default null) returns void
-language plpgsql as $$
-begin
-    with used as materialized (
-        select subject, gaia.weight_of(clock.subsystem, subject) as weight,
-            array_agg(priority) as priorities, array_agg(started) as starts, array_agg(ended) as ends, array_agg(count) as counts
-        from unnest(subjects, priorities, starts, ends, counts) as delivery (subject, priority, started, ended, count)
-        group by subject
-    ), charged as materialized (
-        select row_id, least(pass + seconds / weight, greatest(pass, clock.pass) + 600 / weight) as pass
-        from used
-        cross join lateral (
-            select ctid as row_id, priority, pass, charged_at, head, opens_at from gaia.lane
-            where subject = used.subject and subsystem = clock.subsystem and generation = clock.generation
-              and (priority = any (used.priorities) or opens_at = 'infinity')
-            offset 0
-        ) lane
-        cross join lateral (
-            -- A pick counts a job as running until it is settled, so it may have charged too much. Negative seconds then refund that time.
-            select coalesce(date_part('epoch', sum((ended - greatest(started, lane.charged_at)) * coalesce(count, 1))), 0) as seconds
-            from unnest(used.priorities, used.starts, used.ends, used.counts) as delivery (priority, started, ended, count)
-            where delivery.priority = lane.priority
-        ) uncharged
-        -- To save writes, skip an empty lane whose `pass` would change by less than 0.1 s. With many subjects, most lanes are empty by now.
-        where head is not null or opens_at = 'infinity' or abs(seconds) >= 0.1 * weight
-    )
-    update gaia.lane set pass = charged.pass, opens_at = nullif(opens_at, 'infinity') from charged where lane.ctid = row_id;
-    if gaia.has_limits(clock.subsystem) then
-        perform pg_notify('gaia_backlog', clock.subsystem);
-    end if;
-end $$;
-
--- The leader's check of a subsystem's backlog. It takes back the deliveries of workers that are gone, as the broker does with messages.
--- It also repairs what a failure has left half done. Returns how many deliveries it has ended.
-create or replace function gaia.sweep_backlog(the_subsystem text) returns integer
-language plpgsql as $$
-declare
-    -- We expect a worker to claim a job within this time after taking it, and to settle it within this time after completing it.
-    patience constant interval := '10 seconds';
-    -- A hash of all limits, so that we notice when any of them changes.
-    hash constant text := md5(
-        array(select limit_rule::text from gaia.limit_rule order by name)::text
-        || array(select name from gaia.limit_closed where until > now() order by name)::text
-        || coalesce(pg_sequence_last_value('gaia.limit_removal'), 0));
-    clock gaia.backlog_clock;
-    stale record;
-    blocked record;
-begin
-    select * into clock from gaia.clock_of(the_subsystem);
-    select array_agg(key) as keys, array_agg(taken_at) as taken_ats, array_agg(key) filter (where is_lost) as lost into stale
-    from (
-        select entry.key, taken_at, job.state = 'running' as is_lost
-        from gaia.backlog entry
-        left join gaia.job_by_key(entry.subsystem, entry.key) job on true
-        where entry.subsystem collate "C" = the_subsystem and taken_at is not null
-          and case when job.state = 'running' then not gaia.epoch_lives(job.worker, job.epoch)
-                  -- The job's owner is gone. If another worker has taken the job since, give that worker time to claim it.
-                  and ((entry.worker, entry.epoch) = (job.worker, job.epoch) or taken_at not between now() - patience and now() + patience
-                      or not gaia.epoch_lives(entry.worker, entry.epoch))
-              else not gaia.epoch_lives(entry.worker, entry.epoch)
-                  or greatest(taken_at, job.finished_at) not between now() - patience and now() + patience
-                      -- Erasing a person can end a job while its handler still runs. Keep the row, so that its group waits for the handler.
-                      and not exists (
-                        select from gaia.worker where id = entry.worker and entry.subsystem || '/' || entry.key = any (not_stopping))
-              end
-        limit 1000
-    ) abandoned;
-    -- Find rows that are still 'blocked' although their jobs no longer block their groups. Each sweep checks the next 1,000 rows.
-    select array_agg(key) filter (where is_over) as keys, case when count(*) = 1000 then max(position) else 0 end as position into blocked
-    from (
-        select key, position, (select gaia.blocks_group(job) from gaia.job_by_key(entry.subsystem, entry.key) job) is not true as is_over
-        from gaia.backlog entry
-        where subsystem = the_subsystem and state = 'blocked' and position > clock.swept_position
-        order by position limit 1000
-    ) checked;
-
-    clock := gaia.lock_backlog(the_subsystem);
-    if stale.lost is not null then
-        perform gaia.rescue(the_subsystem, stale.lost);
-    end if;
-    if stale.keys is not null then
-        update gaia.backlog set was_abandoned = true where key = any (stale.keys) and subsystem = the_subsystem and not was_abandoned;
-    end if;
-    if stale.keys is not null or blocked.keys is not null then
-        perform gaia.settle(the_subsystem, stale.keys || blocked.keys, stale.taken_ats, false);
-    end if;
-    perform gaia.end_replaced(the_subsystem), gaia.break_group_cycles(the_subsystem);
-    if hash is distinct from clock.limits_hash then
-        perform gaia.forget_waits(the_subsystem);
-    end if;
-    update gaia.backlog_clock set limits_hash = hash, swept_position = blocked.position
-    where subsystem = the_subsystem and (limits_hash, swept_position) is distinct from (hash, blocked.position);
-    -- Delete the lanes of subjects that have had no jobs for a minute. This forgets their used slot time, so they start again as new ones.
-    delete from gaia.lane
-    where ctid = any (array(
-        select ctid from gaia.lane
-        where subsystem = the_subsystem and generation = clock.generation and head is null and charged_at < now() - interval '1 minute'
-          and (select key from gaia.backlog
-            where subsystem collate "C" = lane.subsystem and subject = lane.subject and priority = lane.priority and taken_at is not null
-              and take_number >= clock.oldest_take
-            limit 1) is null
-        limit 10000));
-    return coalesce(cardinality(stale.keys), 0);
 end $$;

@@ -46,8 +46,8 @@ create table gaia.backlog (
     taken_at timestamptz,
     -- gaia.backlog_clock.picks when the job was taken. Unlike `taken_at`, it rises even if the clock is set back.
     take_number bigint,
-    -- The roots that the job needs, sorted. If it writes to `data`, they are {data,data:rw}. We only learn them when a worker that lacks one
-    -- has picked the job: see gaia.leave.
+    -- The roots that the job needs, sorted. If it writes to `data`, they are {data,data:rw}. We only learn them when a worker that lacks
+    -- one has picked the job: see gaia.leave.
     -- It also has the names of the job's rows in gaia.resource.
     roots text[] not null default '{}',
     -- True if the leader has taken the job back from a worker. Its payload may have crashed that worker: see gaia.decoding.
@@ -72,8 +72,8 @@ create index backlog_replaceable on gaia.backlog (group_name, subsystem) where i
 create index backlog_replaced on gaia.backlog (turn) where state = 'replaced';
 create index backlog_answered on gaia.backlog (subsystem) where replaced_by is not null;
 
--- A lane is a queue of the ready jobs with one subject, priority, type and list of roots. Lanes with the same subject and priority share one
--- value of `pass`.
+-- A lane is a queue of the ready jobs with one subject, priority, type and list of roots. Lanes with the same subject and priority share
+-- one value of `pass`.
 create table gaia.lane (
     subsystem text not null,
     subject text not null,

@@ -1,10 +1,18 @@
 -- Groups: jobs that run one at a time, in the order of their arrival. A debounced job replaces the earlier ones of its group.
 
+-- Whether a job has a group that must wait if the job fails.
+create or replace function gaia.has_strict_group(the_subsystem text, the_key text) returns boolean
+language plpgsql stable as $$
+begin
+    return (select group_name is not null and not group_skips from gaia.job_order_of(the_subsystem, the_key));
+end $$;
+
 -- Whether an ended job holds up its group. A failed job does so until an operator deals with it, unless `group_skips` is set.
+-- It has no subquery, so that PostgreSQL can inline it.
 create or replace function gaia.blocks_group(job gaia.job) returns boolean
 language sql stable as $$
-    select job.group_name is not null and not job.group_skips
-        and (job.state = 'indeterminate' or job.state = 'discarded' and not job.is_dropped)
+    select case when not job.is_plain and (job.state = 'indeterminate' or job.state = 'discarded' and not job.is_dropped)
+        then gaia.has_strict_group(job.subsystem, job.key) else false end
 $$;
 
 -- Returns the jobs that wait in line in a group, the oldest first. The job at the front (gaia.first_in_group) is not included.
@@ -38,8 +46,9 @@ begin
     insert into gaia.backlog (subsystem, key, type, subject, priority, group_name, state, position, turn)
     select subsystem, key, type, coalesce(subject, ''), priority, group_name, 'new', place, place
     from (
-        select job.*, gaia.next_number('gaia.backlog_position') as place
-        from unnest(subsystems, keys) with ordinality as given (subsystem, key, number), gaia.job_by_key(given.subsystem, given.key) job
+        select job.subsystem, job.key, type, subject, priority, group_name, gaia.next_number('gaia.backlog_position') as place
+        from unnest(subsystems, keys) with ordinality as given (subsystem, key, number), gaia.job_by_key(given.subsystem, given.key) job,
+            lateral (select * from gaia.job_order_of(job.subsystem, job.key) where not job.is_plain offset 0) ordering
         where group_name is not null and claimed_at is null and finished_at is null
         order by number
     ) placed
@@ -55,7 +64,8 @@ declare
 begin
     for batch in
         select job.subsystem, array_agg(job.key) as keys, array_agg(distinct group_name) as groups
-        from unnest(subsystems, keys) as given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
+        from unnest(subsystems, keys) as given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job,
+            lateral (select * from gaia.job_order_of(job.subsystem, job.key) where not job.is_plain offset 0) ordering
         where group_name is not null and finished_at is null
         group by job.subsystem order by job.subsystem
     loop
@@ -63,8 +73,10 @@ begin
         insert into gaia.backlog (subsystem, key, type, subject, priority, group_name, state, position, turn)
         select subsystem, key, type, coalesce(subject, ''), priority, group_name, 'new', place, place
         from (
-            select job.*, coalesce(group_position, gaia.next_number('gaia.backlog_position')) as place
-            from unnest(batch.keys) as given (key), gaia.job_by_key(batch.subsystem, given.key) job) placed
+            select job.subsystem, job.key, type, subject, priority, group_name,
+                coalesce(group_position, gaia.next_number('gaia.backlog_position')) as place
+            from unnest(batch.keys) as given (key), gaia.job_by_key(batch.subsystem, given.key) job,
+                gaia.job_order_of(batch.subsystem, given.key)) placed
         on conflict on constraint backlog_pkey do update
         set state = 'new', position = excluded.position, not_before = null, is_replaceable = false, replaced_by = null,
             -- A debounced job shares its `turn` with the jobs that it has replaced, and we find them by it. So such a job keeps its `turn`.
@@ -93,7 +105,8 @@ begin
         select case when count(*) > 0 then 'blocked' when backlog.not_before > clock_timestamp() then 'away' else 'ready' end,
             backlog.is_replaceable and count(*) = 0
         -- A job can be discarded while it still waits in line. When it reaches the front, it blocks its group.
-        from gaia.job_by_key(backlog.subsystem, backlog.key) job where job.state = 'discarded' and not job.group_skips)
+        from gaia.job_by_key(backlog.subsystem, backlog.key) job
+        where case job.state when 'discarded' then (select not group_skips from gaia.job_order_of(job.subsystem, job.key)) end)
     where key = any (keys) and subsystem = the_subsystem;
     return keys;
 end $$;
@@ -103,9 +116,13 @@ end $$;
 create or replace function gaia.skip_blocked(the_subsystem text, the_key text) returns boolean
 language plpgsql as $$
 begin
-    update gaia.job set group_skips = true
-    where subsystem = the_subsystem and key = the_key and gaia.blocks_group(job)
-      and exists (select from gaia.backlog_by_key(the_subsystem, the_key));
+    perform from gaia.job where subsystem = the_subsystem and key = the_key and gaia.blocks_group(job) for no key update;
+    if not found then
+        return false;
+    end if;
+    update gaia.job_order set group_skips = true
+    where key = the_key and subsystem = the_subsystem and (select gaia.blocks_group(job) from gaia.job_by_key(the_subsystem, the_key) job)
+      and gaia.is_in_backlog(the_subsystem, the_key);
     if not found then
         return false;
     end if;
@@ -136,8 +153,8 @@ begin
     set state = case when not is_latest then 'replaced' when state = 'ready' then 'away' else state end,
         is_replaceable = is_latest, turn = waiting.turn, since = waiting.since,
         not_before = case when is_latest then (
-            select least(coalesce(job.due_at, job.created_at) + job.debounce, waiting.since + job.debounce_max)
-            from gaia.job_by_key(backlog.subsystem, backlog.key) job) end
+            select least(coalesce(job.due_at, job.created_at) + ordering.debounce, waiting.since + ordering.debounce_max)
+            from gaia.job_by_key(backlog.subsystem, backlog.key) job, gaia.job_order_of(backlog.subsystem, backlog.key) ordering) end
     from waiting
     where backlog.ctid = row_id and has_changed;
 end $$;
@@ -151,7 +168,7 @@ declare
     notes pg_catalog.jsonb[];
 begin
     with due as materialized (
-        select locked.row_id, entry.replaced_by, successor.output, successor.claimed_at, successor.people,
+        select locked.row_id, entry.replaced_by, successor.output, successor.claimed_at,
             gaia.output_error(successor.state, successor.errors) - 'claimed_at' as note
         from gaia.backlog entry
         left join gaia.job_by_key(entry.subsystem, entry.replaced_by) successor on true
@@ -162,11 +179,21 @@ begin
         where entry.subsystem = the_subsystem and entry.replaced_by is not null
         limit 1000
     ), marked as (
-        -- A replaced job gets a copy of its successor's result. Copy `people` too, so that erasing one of those people finds the copy.
-        update gaia.job set replaced_by = due.replaced_by, claimed_at = due.claimed_at, people = job.people || due.people
+        update gaia.job set claimed_at = due.claimed_at
         from due
         where job.ctid = row_id
-        returning job.key, due.output, due.note
+        returning job.key, due.replaced_by, due.output, due.note
+    ), linked as (
+        update gaia.job_order set replaced_by = marked.replaced_by
+        from marked
+        where job_order.ctid = (select ctid from gaia.job_order where key = marked.key and subsystem = the_subsystem)
+    ), named as (
+        -- A replaced job gets a copy of its successor's result. Copy `people` too, so that erasing one of those people finds the copy.
+        insert into gaia.job_people (subsystem, key, people)
+        select the_subsystem, marked.key, successor.people
+        from marked, lateral (
+            select people from gaia.job_people where key = marked.replaced_by and subsystem = the_subsystem offset 0) successor
+        on conflict (key, subsystem) do update set people = job_people.people || excluded.people
     )
     select array_agg(key), array_agg(output), array_agg(note) into keys, outputs, notes from marked;
     if keys is null then

@@ -21,7 +21,7 @@ end $$;
 create or replace function gaia.uses_backlog(the_subsystem text) returns boolean
 language sql stable as $$
     select exists (select from gaia.subsystem where name = the_subsystem and mode = 'fair') or gaia.has_limits(the_subsystem)
-        or exists (select from gaia.unread_queue where subsystem = the_subsystem)
+        or exists (select from gaia.queues_to_store() where subsystem = the_subsystem)
 $$;
 
 -- Builds a limit's name: `type.TYPE` if a type is given, `subject.SUBSYSTEM.SUBJECT` if a subject is, and otherwise `subsystem.SUBSYSTEM`.
@@ -108,12 +108,13 @@ create or replace function gaia.await_limits(
 language plpgsql as $$
 declare
     admitted constant text[] := gaia.admit(the_subsystem, keys);
-    places constant tid[] := gaia.places_of_jobs(the_subsystem, admitted);
     soon constant timestamptz := clock_timestamp() + interval '100 milliseconds';
     ready text[];
 begin
     -- A job's deadline starts at its first claim. If that attempt has just hit a limit, we clear the deadline, so the wait does not count.
-    update gaia.job set deadline_at = null where ctid = any (places) and deadline_at = claimed_at + deadline;
+    update gaia.job_deadline timing set deadline_at = null
+    where key = any (admitted) and subsystem = the_subsystem
+      and deadline_at = deadline + (select claimed_at from gaia.job_by_key(timing.subsystem, timing.key));
     perform gaia.settle(the_subsystem, array_agg(entry.key), array_agg(entry.taken_at), false)
     from unnest(admitted) as given (key), gaia.backlog_by_key(the_subsystem, given.key) entry where entry.state = 'taken';
     ready := array(

@@ -149,7 +149,8 @@ order by entry.position;
 -- Each count stops at @count_max.
 select entry.state, entry.group_name as group, entry.subject <> '' as has_subject,
     case when entry.not_before > now() then entry.not_before end as not_before,
-    (select debounce is not null and claimed_at is null from gaia.job_by_key(@subsystem, @key)) is true as is_debounced,
+    (select debounce is not null and claimed_at is null from gaia.job_by_key(@subsystem, @key), gaia.job_order_of(@subsystem, @key))
+        is true as is_debounced,
     (select name from gaia.worker where id = entry.worker) as worker,
     case when entry.state in ('new', 'behind') then (first.state not in ('new', 'behind'))::int
             + (select count(*) from gaia.waiting_in_group(@subsystem, entry.group_name, @count_max) where position < entry.position)

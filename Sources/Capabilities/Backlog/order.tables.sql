@@ -1,5 +1,5 @@
--- The options that decide when a job starts in the backlog. Only a job with a priority, a group or a debounce has a row, and such a job must
--- wait in the backlog. Unlike its row in gaia.backlog, this one stays as long as the job does. Lock the job before you change it.
+-- The options that decide when a job starts in the backlog. Only a job with a priority, a group or a debounce has a row, and such a job
+-- must wait in the backlog. Unlike its row in gaia.backlog, this one stays as long as the job does. Lock the job before you change it.
 
 create table gaia.job_order (
     subsystem text not null,

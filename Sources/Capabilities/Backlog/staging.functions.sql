@@ -1,12 +1,5 @@
 -- How the leader moves due jobs from gaia.scheduled_job into the backlog, without a message.
 
--- Returns a job's row in the backlog if that row will reach a worker without help from the leader. Such a job needs no message.
-create or replace function gaia.delivered_by_backlog(the_subsystem text, the_key text) returns setof gaia.backlog
-language sql stable as $$
-    select * from gaia.backlog_by_key(the_subsystem, the_key)
-    where state not in ('new', 'blocked') and (state <> 'away' or not_before is not null)
-$$;
-
 -- Moves due jobs into the backlog, in the order of `keys`, and returns how many it moved. If a job cannot start, we update or delete its
 -- row in gaia.scheduled_job, so that the row does not stay due. We skip rows that are locked, or whose due time has changed since the
 -- leader read them; its next round finds them.
@@ -15,6 +8,7 @@ returns integer
 language plpgsql as $$
 declare
     admitted text[];
+    rechecked text[];
 begin
     -- Lock the backlog before the jobs, so that we hold no job's lock while we wait for the backlog.
     perform gaia.lock_backlog(the_subsystem);
@@ -44,12 +38,17 @@ begin
         where reason <> 'answer'
     ), done as (
         delete from gaia.scheduled_job where key = any (array(select key from judged where becomes = 'done')) and subsystem = the_subsystem
+    ), kept as (
+        update gaia.scheduled_job
+        set (reason, due_at, worker, epoch) = (
+            select becomes, case becomes when 'recheck' then now() + recheck_after else coalesce(not_before, now()) end,
+                case becomes when 'recheck' then worker end, case becomes when 'recheck' then epoch end
+            from judged where key = scheduled_job.key)
+        where key = any (array(select key from judged where becomes <> 'done')) and subsystem = the_subsystem
     )
-    update gaia.scheduled_job
-    set (reason, due_at, worker, epoch) = (
-        select becomes, case becomes when 'recheck' then now() + recheck_after else coalesce(not_before, now()) end,
-            case becomes when 'recheck' then worker end, case becomes when 'recheck' then epoch end
-        from judged where key = scheduled_job.key)
-    where key = any (array(select key from judged where becomes <> 'done')) and subsystem = the_subsystem;
+    select array_agg(key) into rechecked from judged where becomes = 'recheck';
+    if rechecked is not null then
+        perform gaia.attach(array_fill(the_subsystem, array[cardinality(rechecked)]), rechecked);
+    end if;
     return cardinality(admitted);
 end $$;

@@ -220,7 +220,7 @@ from gaia.job where subsystem = @subsystem and key = @key and finished_at is nul
 -- name: awaitLimits :count
 -- Puts jobs into the backlog to wait for their limits. It only affects jobs that this transaction has just set back to 'queued', so a
 -- fenced or repeated completion changes nothing.
-select gaia.await_limits(subsystem, keys, names, units, pauses)
+select gaia.hold_for_limits(subsystem, keys, names, units, pauses)
 from (
     select subsystem, array_agg(key) as keys, array_agg(name) as names, array_agg(units::float8) as units,
         array_agg(gaia.from_ms(pause_ms)) as pauses

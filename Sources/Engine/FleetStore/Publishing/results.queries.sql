@@ -43,19 +43,38 @@ select gaia.delete_waiters(array_agg(subsystem), array_agg(key), array_agg(reply
 -- null: @reply_to
 -- Registers a reply queue that gets the job's result when the job ends. We lock the job, so either its completion sees the new waiter, or
 -- we see the completion. Returns the job's state, or no row if there is no such job.
-with seen as (
-    select state from gaia.job where subsystem = @subsystem and key = @key for share
-), noted as (
+-- If the job is not stored yet, we note its key, so that it will not be plain. A claim that has already begun misses that note. So the
+-- caller must repeat this statement until it has found the job.
+with plain as materialized (
+    -- We must update a plain job. Two statements that had first shared its lock would deadlock.
+    select state from gaia.job where subsystem = @subsystem and key = @key and is_plain for no key update
+), attached as materialized (
+    select state from gaia.job where subsystem = @subsystem and key = @key and not exists (select from plain) for share
+), seen as materialized (
+    select state from plain union all select state from attached
+), added as (
     insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
     select @subsystem, @key, @reply_to, @correlation_id
     where not exists (select from seen where state in ('succeeded', 'discarded', 'cancelled', 'indeterminate'))
     on conflict do nothing
+), noted as (
+    insert into gaia.noted_key (hash, reason) select gaia.key_hash(@subsystem, @key), 'asked' where not exists (select from seen)
+    on conflict do nothing
 )
-select state from seen;
+select state, (
+    select gaia.attach(array[@subsystem], array[@key])::text from plain where state in ('scheduled', 'queued', 'running', 'retrying')
+) as _attached
+from seen;
 
 -- name: unwait :count
 -- null: @reply_to
--- Removes a waiter.
+-- Removes a waiter. The last waiter of a job also removes the note that `SQL.wait` has made.
+with forgotten as (
+    delete from gaia.noted_key
+    where hash = gaia.key_hash(@subsystem, @key) and reason = 'asked' and not exists (
+        select from gaia.waiter
+        where subsystem = @subsystem and key = @key and (reply_to, correlation_id) is distinct from (@reply_to, @correlation_id))
+)
 delete from gaia.waiter where subsystem = @subsystem and key = @key and reply_to = @reply_to and correlation_id = @correlation_id;
 
 -- name: publishResults :count
@@ -83,7 +102,7 @@ with due as materialized (
 select due.subsystem, due.key, due.due_at, job.type, job.state, job.attempt, job.finished_at, job.output,
     gaia.result_error(job.errors)::text as error, job.correlation_id, job.subject, job.traceparent,
     -- Even a backlog row that a worker has 'taken' counts: that worker may be handing it back right now, unaware that the job has ended.
-    exists (select from gaia.backlog_by_key(due.subsystem, due.key)) as is_in_backlog,
+    job.is_plain is not true and (select is_listed from gaia.route_of(due.subsystem, due.key)) as is_in_backlog,
     coalesce(replies.queues, '{}') as reply_queues, coalesce(replies.ids, '{}') as reply_ids
 from due
 left join gaia.job_by_key(due.subsystem, due.key) job on job.finished_at is not null

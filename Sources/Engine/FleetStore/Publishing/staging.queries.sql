@@ -4,26 +4,8 @@
 -- null: @payloads[], @codes[], @flaws[], payload
 -- Stores the canonical payloads of jobs that were enqueued from SQL. If the leader passes an error code for a job, the job is invalid: we
 -- discard it unless it has ended meanwhile, and return it without a payload. We skip locked jobs until the leader's next round.
-with normalised as (
-    update gaia.job
-    set payload = coalesce(given.payload, job.payload),
-        payload_hash = gaia.text_hash(coalesce(given.payload, job.payload)),
-        backoff = case when code is null then backoff end
-    from (
-        select * from unnest(@subsystems::text[], @keys::text[], @payloads::text[], @codes::text[], @flaws::text[])
-            as given (subsystem, key, payload, code, flaw)
-        cross join lateral (select from gaia.job where subsystem = given.subsystem and key = given.key for no key update skip locked) locked
-    ) given
-    where job.subsystem = given.subsystem and job.key = given.key
-      and (payload_hash is null or code is not null and state in ('scheduled', 'queued', 'retrying'))
-      and exists (select from gaia.leader where term = @term)
-    returning job.subsystem, job.key, job.payload, state, code, flaw, code is not null and finished_at is null as is_refused
-)
-select subsystem, key, case when state <> 'discarded' and not is_refused then payload end as payload,
-    -- We need not publish the result: the job's scheduled row is still due, so a worker will get its message and publish the result.
-    case when is_refused
-        then gaia.end_job(subsystem, key, 'discarded', gaia.new_error('permanent', code, flaw), publishes => false)::text end as _ended
-from normalised;
+select subsystem, key, payload from gaia.normalise_jobs(@subsystems, @keys, @payloads, @codes, @flaws)
+where exists (select from gaia.leader where term = @term);
 
 -- name: postpone :count
 -- null: @key
@@ -47,20 +29,21 @@ where key = any (array(select key from named union all select key from due)) and
   and exists (select from gaia.leader where term = @term);
 
 -- name: due :many
--- null: type, payload, reply_to, correlation_id, subject, traceparent, producer, backoff, needs_normalising, bytes, run, headers
+-- null: type, payload, options, producer, needs_normalising, bytes
 -- Returns the scheduled jobs that are due, oldest first. That includes rows whose job is missing, or they would stay due for ever. We skip
 -- jobs that another transaction has locked: an application can hold such locks for long, and those jobs would fill every batch.
 -- @payload_bytes_max: of a longer payload from SQL we return only the beginning.
+-- A normalised job that goes to the backlog needs no message, so we return it with an empty payload and without options.
 -- @is_backlog_only: returns only the jobs that go to the backlog, and so need no broker.
 with modes as materialized (
-    select array(select name from gaia.subsystem where gaia.uses_backlog(name)) as backlogged
+    select array(select name from gaia.subsystem where gaia.picks_all_jobs(name)) as backlogged
 ), due as materialized (
     select subsystem, key, due_at, reason, is_for_backlog
     from gaia.scheduled_job scheduled, lateral (
         select scheduled.subsystem = any ((select backlogged from modes)::text[])
-            or exists (select from gaia.backlog_by_key(scheduled.subsystem, scheduled.key))
-            or exists (select from gaia.job_by_key(scheduled.subsystem, scheduled.key) where priority <> 0 or group_name is not null)
-            -- A worker can take a due retry from the backlog and finish it before we look. A message would make it publish the result again.
+            or not exists (select from gaia.job_by_key(scheduled.subsystem, scheduled.key) where is_plain)
+                and (select needs_pick from gaia.route_of(scheduled.subsystem, scheduled.key))
+            -- A worker can take a due retry from the backlog and finish it before we look. A message would publish the result again.
             or reason = 'retry' and exists (
                 select from gaia.job_by_key(scheduled.subsystem, scheduled.key) job
                 where finished_at is not null and claimed_at >= scheduled.due_at)
@@ -77,15 +60,15 @@ with modes as materialized (
     for update of scheduled skip locked
 )
 select due.subsystem, due.key, due.due_at, due.reason, job.type,
-    case when job.payload_hash is not null then case when due.is_for_backlog then '' else job.payload end
+    case when job.is_normalised then case when due.is_for_backlog then '' else job.payload end
         when gaia.payload_size(job.payload, @payload_bytes_max::int8) > @payload_bytes_max::int8 then left(job.payload, 200)
         else job.payload end as payload,
-    job.reply_to, job.correlation_id, job.subject, job.traceparent,
+    case when not (job.is_normalised and due.is_for_backlog) then gaia.delivered_part(gaia.options_of(job))::text end as options,
     -- After a restore, this message can store the job again. It must not become the job of a trusted sender then.
-    case when starts_with(job.producer, 'cron ') then job.producer else coalesce(job.sender, job.producer) end as producer, job.backoff,
-    case when job.key is not null then job.payload_hash is null end as needs_normalising,
-    case when job.payload_hash is null then gaia.payload_size(job.payload, @payload_bytes_max::int8)
-        else octet_length(job.payload) end as bytes, due.is_for_backlog, job.run, job.headers::text as headers
+    case when starts_with(job.producer, 'cron ') then job.producer else coalesce(job.sender, job.producer) end as producer,
+    not job.is_normalised as needs_normalising,
+    case when job.is_normalised then octet_length(job.payload)
+        else gaia.payload_size(job.payload, @payload_bytes_max::int8) end as bytes, due.is_for_backlog
 from due left join gaia.job_by_key(due.subsystem, due.key) job on true
 order by due.due_at;
 
@@ -112,7 +95,7 @@ with published as materialized (
         where subsystem = published.subsystem and key = published.key
           and (gaia.is_takeable(job)
             -- Also accept a job that was due when we published it, if the clock has gone back since.
-            or not_before <= published.due_at and finished_at is null and payload_hash is not null)
+            or not_before <= published.due_at and finished_at is null and is_normalised)
         for no key update skip locked) locked
 ), queued as materialized (
     select gaia.queue_jobs(array_agg(subsystem), array_agg(key), has_message => true) from startable
@@ -158,8 +141,8 @@ where ctid = any (array(
 -- name: stageInBacklog :optional
 -- Moves due jobs into the backlog. Returns no row if the leader's term has ended.
 -- @recheck_ms: when to look again at a job that is still running.
-select gaia.stage_in_backlog(@subsystem, @keys, @due_ats, gaia.from_ms(@recheck_ms::int8)) from gaia.leader where term = @term;
+select gaia.stage_for_pick(@subsystem, @keys, @due_ats, gaia.from_ms(@recheck_ms::int8)) from gaia.leader where term = @term;
 
 -- name: settleEnded :count
 -- Removes jobs from the backlog that have ended while no worker had them. A failed job that must block its group keeps its row.
-select gaia.settle(@subsystem, @keys, null, true)::text from gaia.leader where term = @term;
+select gaia.settle_unpicked(@subsystem, @keys)::text from gaia.leader where term = @term;

@@ -57,7 +57,7 @@ select count(*) from decided where ended = 0;
 -- We skip locked jobs until the next scan. Returns for each queue how many jobs were lost, and how many need a marker.
 -- @end_page: the page after the last. @wait_ms: how long a job waits before it needs a marker. @recheck_ms: when a 'recheck' row is due.
 with judged as materialized (
-    select subsystem, key, xmin as version, worker, epoch, case
+    select subsystem, key, xmin as version, worker, epoch, is_plain, case
         when state = 'running' and exists (select from gaia.worker where id = job.worker and epoch = job.epoch and state <> 'gone')
         then case when token < (select token_floor from gaia.timeline order by id desc limit 1) then 'recheck' end
         -- `SQL.messagesSeen` sets this time less than 15 minutes ahead. A later time means that the clock was set back, so we ignore it.
@@ -71,7 +71,7 @@ with judged as materialized (
     select * from judged
     where verdict in ('lost', 'new', 'recheck') and case
         -- Skip jobs that the backlog delivers, which need no message. Most jobs that wait are such jobs, so this test comes first.
-        when verdict <> 'recheck' and exists (select from gaia.delivered_by_backlog(judged.subsystem, judged.key)) then false
+        when verdict <> 'recheck' and not is_plain and (select needs_no_message from gaia.route_of(judged.subsystem, judged.key)) then false
         -- Remote workers never confirm their claims.
         when verdict = 'recheck' and exists (select from gaia.worker where id = judged.worker and mode = 'remote') then false
         else not exists (select from gaia.scheduled_by_key(judged.subsystem, judged.key)) end
@@ -80,9 +80,10 @@ with judged as materialized (
         select from gaia.job where subsystem = suspect.subsystem and key = suspect.key and xmin = suspect.version
         for no key update skip locked) unchanged
 ), noted as (
-    update gaia.job set message_seen_at = now()
+    update gaia.job
+    set message_seen_at = case verdict when 'recheck' then message_seen_at else now() end, is_plain = job.is_plain and verdict <> 'recheck'
     from locked
-    where job.subsystem = locked.subsystem and job.key = locked.key and verdict <> 'recheck'
+    where job.subsystem = locked.subsystem and job.key = locked.key and (verdict <> 'recheck' or locked.is_plain)
 ), scheduled as (
     insert into gaia.scheduled_job (subsystem, key, due_at, reason, worker, epoch)
     select subsystem, key, now(), 'scheduled', null, null from locked where verdict = 'lost'
@@ -201,7 +202,7 @@ select server::text, (
     where worker.id = @worker and queue.subsystem = any (worker.subsystems) and passed_until > coalesce(checked_until, '-infinity')
       and passed_at <= moment and (worker.reported_at between passed_at and now()) is not true
     limit 1) as report_at,
-    array(select subsystem from gaia.unread_queue) as unread
+    array(select subsystem from gaia.queues_to_store()) as unread
 from gaia.server;
 
 -- name: checkTimeline :optional
@@ -219,8 +220,8 @@ from gaia.scheduled_job recheck, gaia.job_by_key(recheck.subsystem, recheck.key)
 where recheck.worker = @worker and recheck.epoch = @epoch and job.state = 'running' and job.worker = @worker and job.epoch = @epoch
 union
 select job.subsystem, job.key, job.token
-from gaia.backlog entry, gaia.job_by_key(entry.subsystem, entry.key) job
-where entry.worker = @worker and entry.taken_at not between now() - interval '5 seconds' and now()
+from gaia.picks_of(@worker) entry, gaia.job_by_key(entry.subsystem, entry.key) job
+where entry.taken_at not between now() - interval '5 seconds' and now()
   and job.state = 'running' and job.worker = @worker and job.epoch = @epoch;
 
 -- name: abandon :count
