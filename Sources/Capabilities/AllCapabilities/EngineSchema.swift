@@ -45,6 +45,7 @@ extension Schema {
         let functions = [
             "set local check_function_bodies = off;",
             Text.values_functions_sql,
+            Text.nesting_functions_sql,
             Text.notifying_functions_sql,
             Text.timeline_functions_sql,
             Text.leases_functions_sql,

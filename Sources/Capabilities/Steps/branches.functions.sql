@@ -5,18 +5,19 @@
 -- The handler gets that error only when the child of the call 'hotel' has stopped, so that no hotel is booked after the refund.
 
 -- Stores the row of a group whose branch has been chosen.
-create or replace function gaia.add_group(locked gaia.job, the_kind text, the_name text, branch bigint) returns void
+create or replace function gaia.add_group(locked gaia.job, summary gaia.job_steps, the_kind text, the_name text, branch bigint) returns void
 language plpgsql as $$
 begin
     insert into gaia.step (subsystem, key, name, number, kind, state, token, output, started_at, steps_before)
     values (
-        locked.subsystem, locked.key, the_name, locked.steps + 1, the_kind, 'waiting', locked.token, '{"branch":' || branch || '}', now(),
-        locked.steps_begun);
+        locked.subsystem, locked.key, the_name, summary.steps + 1, the_kind, 'waiting', locked.token, '{"branch":' || branch || '}', now(),
+        summary.steps_begun);
     perform gaia.count_steps(locked.subsystem, locked.key);
 end $$;
 
 -- Applies 'stop': a branch of `all` has thrown. `names` are the steps of the other branches. `stored` is the group's row, if it has one.
-create or replace function gaia.stop_group(locked gaia.job, stored gaia.step, the_name text, branch bigint, names text[]) returns void
+create or replace function gaia.stop_group(
+    locked gaia.job, summary gaia.job_steps, stored gaia.step, the_name text, branch bigint, names text[]) returns void
 language plpgsql as $$
 begin
     perform gaia.withdraw_waits(locked, names, the_name);
@@ -24,11 +25,11 @@ begin
         return;
     end if;
     -- The other branches may have begun steps after the failure, but not in reaction to it. So they must not count as its followers.
-    update gaia.step set steps_before = locked.steps_begun
+    update gaia.step set steps_before = summary.steps_begun
     where key = locked.key and subsystem = locked.subsystem and state in ('failed', 'timed-out') and name not in (select unnest(names))
       and steps_before >= (
           select coalesce(max(began), 0) from gaia.steps_of(locked.subsystem, locked.key) where name not in (select unnest(names)));
-    perform gaia.add_group(locked, 'all', the_name, branch);
+    perform gaia.add_group(locked, summary, 'all', the_name, branch);
 end $$;
 
 -- Applies 'resume': the branch that had stopped a group has returned in a replay. The other branches go on in the next attempt.
@@ -45,18 +46,18 @@ begin
     perform gaia.reopen_rows(locked, array(
         select name from gaia.steps_of(locked.subsystem, locked.key)
         where name = stored.name or member_of = stored.name and state = 'withdrawn'));
-    update gaia.job set resumed_token = token where subsystem = locked.subsystem and key = locked.key;
+    update gaia.job_steps set resumed_token = locked.token where subsystem = locked.subsystem and key = locked.key;
     answer := 'waiting';
 end $$;
 
 -- Applies 'first' to a group that has no row yet: picks the wait that was over first, and withdraws the others. `names` are the waits in
 -- the order of their branches. Returns false if none is over.
-create or replace function gaia.pick_first(locked gaia.job, the_name text, names text[]) returns boolean
+create or replace function gaia.pick_first(locked gaia.job, summary gaia.job_steps, the_name text, names text[]) returns boolean
 language plpgsql as $$
 declare
     winner pg_catalog.record;
 begin
-    perform gaia.end_waits(locked, name) from unnest(names) name;
+    perform gaia.end_waits(locked, summary, name) from unnest(names) name;
     select wait.name, given.place into winner
     from unnest(names) with ordinality given (name, place), gaia.step_by_name(locked.subsystem, locked.key, given.name) wait
     where wait.finished_at is not null
@@ -71,7 +72,7 @@ begin
         return false;
     end if;
     names := array_remove(names, winner.name);
-    update gaia.step set member_of = the_name, steps_before = locked.steps_begun
+    update gaia.step set member_of = the_name, steps_before = summary.steps_begun
     where key = locked.key and subsystem = locked.subsystem and name = winner.name;
     -- A call that has succeeded too has had its effect, so it stays. The other waits that are over must look as if they never were.
     update gaia.step set state = 'withdrawn', member_of = the_name, output = null, finished_at = null, awaited_by = null
@@ -83,13 +84,13 @@ begin
     update gaia.signal set read_by = null where key = locked.key and subsystem = locked.subsystem and read_by = any (names);
     -- Another step may be waiting for the signal that we have given back.
     perform gaia.wake_later(locked.subsystem, locked.key) where found;
-    perform gaia.withdraw_waits(locked, names, the_name), gaia.add_group(locked, 'first', the_name, winner.place - 1);
+    perform gaia.withdraw_waits(locked, names, the_name), gaia.add_group(locked, summary, 'first', the_name, winner.place - 1);
     return true;
 end $$;
 
 -- Applies 'stop', 'resume' or 'first': see gaia.write_step.
 create or replace function gaia.write_group(
-    locked gaia.job, stored gaia.step, verb text, the_name text, value jsonb, out answer text, out result text)
+    locked gaia.job, summary gaia.job_steps, stored gaia.step, verb text, the_name text, value jsonb, out answer text, out result text)
 language plpgsql as $$
 declare
     list constant pg_catalog.jsonb := case verb when 'stop' then value -> 'steps' else value end;
@@ -112,12 +113,12 @@ begin
         answer := 'invalid';
         return;
     elsif verb = 'stop' then
-        perform gaia.stop_group(locked, stored, the_name, (value ->> 'branch')::bigint, names);
+        perform gaia.stop_group(locked, summary, stored, the_name, (value ->> 'branch')::bigint, names);
     elsif stored.name is null then
-        if not gaia.pick_first(locked, the_name, names) then
+        if not gaia.pick_first(locked, summary, the_name, names) then
             answer := 'waiting';
             return;
         end if;
     end if;
-    select * into answer, result from gaia.await_step(locked, the_name);
+    select * into answer, result from gaia.await_step(locked, summary, the_name);
 end $$;

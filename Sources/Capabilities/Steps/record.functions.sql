@@ -21,12 +21,14 @@ language sql immutable as $$ select step.is_in_doubt or step.state in ('running'
 -- Whether a child has ended without success, and may have had its effect all the same. For example, it was cancelled in the middle of its
 -- request. A call with an undo is then in doubt. A child with steps answers for those itself.
 create or replace function gaia.leaves_doubt(child gaia.job) returns boolean
-language sql immutable as $$
-    select child.state in ('discarded', 'cancelled') and child.steps = 0 and not gaia.has_never_run(child)
-        and (child.keeps_key or not gaia.was_refused(child))
+language plpgsql stable as $$
+begin
+    return child.state in ('discarded', 'cancelled') and (select steps = 0 from gaia.job_steps_of(child.subsystem, child.key))
+        and not gaia.has_never_run(child)
+        and ((select keeps_key from gaia.job_revision_of(child.subsystem, child.key)) or not gaia.was_refused(child))
         -- An operator has found out that it had no effect.
-        and (gaia.last_error(child.errors)).kind is distinct from 'resolved'
-$$;
+        and (gaia.last_error(child.errors)).kind is distinct from 'resolved';
+end $$;
 
 -- Whether a step is a call that has no result yet, and whose child may still run.
 create or replace function gaia.is_open_call(step gaia.step) returns boolean
@@ -75,14 +77,14 @@ $$;
 create or replace function gaia.is_followed(step gaia.step) returns boolean
 language plpgsql stable as $$
 begin
-    if (step.steps_before < (select steps_begun from gaia.job where subsystem = step.subsystem and key = step.key)) is not true then
+    if (step.steps_before < (select steps_begun from gaia.job_steps_of(step.subsystem, step.key))) is not true then
         return false;
     end if;
     return exists (select from gaia.followers(step));
 end $$;
 
 -- Whether a replay must reach this step before it begins a new one. Otherwise a deploy that renames 'charge' would charge again.
-create or replace function gaia.is_guarded(step gaia.step, job gaia.job) returns boolean
+create or replace function gaia.is_guarded(step gaia.step, summary gaia.job_steps) returns boolean
 language plpgsql stable as $$
 begin
     if step.is_skipped or step.is_waived or step.state in ('skipped', 'withdrawn', 'again') or step.kind in ('all', 'first')
@@ -92,7 +94,9 @@ begin
             when step.undo is not null and (gaia.is_done(step) or gaia.is_uncertain(step)) then true
             when step.kind = 'step' then not step.is_repeatable and gaia.is_done(step)
             -- The wait is over, but the handler may not have seen that yet.
-            else step.kind <> 'sleep' and step.awaited_by = job.waited_token and step.steps_before = job.steps_begun end) is not true then
+            else step.kind <> 'sleep' and step.awaited_by = summary.waited_token and step.steps_before = summary.steps_begun
+        end) is not true
+    then
         return false;
     elsif step.within is not null then
         -- A replay does not run the body of a step that has ended, so it cannot reach the steps in that body.
@@ -116,14 +120,14 @@ language sql stable as $$
 $$;
 
 -- Returns a step as JSON: `StepResult` in openapi.json. We join texts, so that a result keeps its bytes.
-create or replace function gaia.step_document(step gaia.step, job gaia.job) returns json
+create or replace function gaia.step_document(step gaia.step, summary gaia.job_steps) returns json
 language plpgsql stable as $$
 declare
     child constant pg_catalog.text := step.child_subsystem || '/' || step.child_key;
     head constant pg_catalog.text := concat(
         '{"state":"', step.state, '","kind":"', step.kind, '"', ',"number":' || step.number, ',"job":' || to_json(child)::text,
         ',"undo":"' || step.undo || '"', ',"within":' || to_json(step.within)::text, ',"failures":' || nullif(step.failures, 0),
-        case when gaia.is_guarded(step, job) then ',"guarded":true' end, case when step.is_skipped then ',"skipped":true' end);
+        case when gaia.is_guarded(step, summary) then ',"guarded":true' end, case when step.is_skipped then ',"skipped":true' end);
 begin
     return (head || case
         when step.state = 'succeeded' or step.kind in ('all', 'first') then ',"output":' || coalesce(step.output, 'null')
@@ -142,4 +146,31 @@ begin
             'the step ''%s'' is done, but its result was not stored: %s', step.name, step.output::json ->> 'message'),
             'cause', step.output::json)::text
         else '' end || '}')::json;
+end $$;
+
+-- Describes a step whose record this release does not know, or returns null. A later release can add kinds and states, and its records stay
+-- if you roll it back. We cannot tell whether such a step has had its effect, so its job must not run.
+create or replace function gaia.unknown_step(the_subsystem text, the_key text) returns text
+language plpgsql stable as $$
+begin
+    return (
+        select min(format('the step ''%s'' has the unknown %s; upgrade the fleet, and retry the job', name, flaw))
+        from gaia.step, lateral (
+            select case
+                when kind not in ('step', 'sleep', 'signal', 'call', 'all', 'first') then format('kind ''%s''', kind)
+                when state not in (
+                    'running', 'started', 'retrying', 'waiting', 'succeeded', 'failed', 'timed-out', 'withdrawn', 'again', 'skipped',
+                    'erased', 'unstorable', 'removed') then format('state ''%s''', state)
+                when undo not in ('on-cancel', 'on-failure') then format('undo ''%s''', undo) end as flaw) checked
+        where key = the_key and subsystem = the_subsystem and flaw is not null);
+end $$;
+
+-- Returns the type and subject of the job whose result a step has copied. These two decide who can read the copy. If that job was deleted,
+-- or a newer job has its key, we no longer know its type, and return the name of the subsystem instead.
+create or replace function gaia.source_of(the_subsystem text, the_key text, copied_at timestamptz, out type text, out subject text)
+language plpgsql stable as $$
+begin
+    select job.type, job.subject into type, subject from gaia.job_by_key(the_subsystem, the_key) job
+    where created_at <= coalesce(copied_at, 'infinity');
+    type := coalesce(type, the_subsystem);
 end $$;

@@ -1,5 +1,15 @@
 -- Sends signals to jobs: see docs/how-to/steps.md. gaia.end_waits later delivers each signal to a step that waits for it.
 
+-- Whether a newer job can replace this one. Such a job cannot get a signal.
+create or replace function gaia.is_debounced(job gaia.job) returns boolean
+language plpgsql stable as $$
+begin
+    if job.is_plain is not false then
+        return false;
+    end if;
+    return (select debounce is not null from gaia.job_order_of(job.subsystem, job.key));
+end $$;
+
 -- Implements gaia.signal, with the payload as text. Our own programs call it directly, because jsonb cannot store all valid JSON.
 -- - can_read: whether the sender may read the job. Otherwise the key of another sender's signal is a conflict, whatever its payload is,
 --   because the answer would confirm a guess.
@@ -50,7 +60,7 @@ begin
         raise exception 'the signal ''%'' was not sent: % has ended as %', name, job, receiver.state
             using errcode = 'object_not_in_prerequisite_state', hint = case receiver.state
                 when 'succeeded' then 'check the key, or enqueue a new job' else 'retry the job, and then send the signal' end;
-    elsif receiver.debounce is not null then
+    elsif gaia.is_debounced(receiver) then
         raise exception 'the signal ''%'' was not sent: % is debounced, so another job can run in its place', name, job
             using errcode = 'object_not_in_prerequisite_state', hint = 'send signals only to jobs without a debounce';
     elsif (select count(*) > limits.signals or sum(octet_length(signal.payload)) > unread_bytes_max
@@ -77,7 +87,8 @@ begin
     if gaia.needs_grants(gaia.caller()) then
         perform gaia.require_signal_grant(job);
         -- Roles that inherit their grant from the same role count as one sender.
-        sender := (select 'sql ' || min(role) from gaia.caller_grants(), unnest(grants) held where held = '*' or starts_with(held, 'signal:'));
+        sender := (
+            select 'sql ' || min(role) from gaia.caller_grants(), unnest(grants) held where held = '*' or starts_with(held, 'signal:'));
         can_read := gaia.has_grant('read', coalesce((select type from gaia.job_named(job)), split_part(job, '/', 1)));
     end if;
     if gaia.is_too_deep(payload) then

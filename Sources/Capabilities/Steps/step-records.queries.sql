@@ -41,7 +41,7 @@ limit @at_most::int8;
 -- name: replayPage :many
 -- null: child_type, child_subject
 -- Like stepPage, but returns each step as a worker gets it.
-select step.number, step.name, gaia.step_document(stored, job)::text as document, total, source.type as child_type,
+select step.number, step.name, gaia.step_document(stored, summary)::text as document, total, source.type as child_type,
     source.subject as child_subject
 from (
     select * from (
@@ -52,7 +52,7 @@ from (
     where coalesce(bytes_before, 0) < @bytes_max::int4
     order by number
     limit @at_most::int8
-) step, gaia.job_by_key(@subsystem, @key) job,
+) step, gaia.job_steps_of(@subsystem, @key) summary,
     gaia.source_of((stored).child_subsystem, (stored).child_key, (stored).finished_at) source
 order by step.number;
 
@@ -92,7 +92,8 @@ limit @at_most::int8;
 -- An indeterminate job has its own alarm.
 select subsystem, key, extract(epoch from now() - ending_since)::float8 as seconds, is_undoing, count(*) over () as jobs
 from (
-    select subsystem, key, ending_since, is_undoing from gaia.job
-    where ending_since < now() - interval '15 minutes' and finished_at is null order by ending_since limit @count_max
+    select subsystem, key, ending_since, gaia.is_undoing(ending) as is_undoing from gaia.job_steps summary
+    where ending_since < now() - interval '15 minutes' and (select finished_at is null from gaia.job_by_key(summary.subsystem, summary.key))
+    order by ending_since limit @count_max
 ) sample
 order by ending_since, subsystem, key limit 1;

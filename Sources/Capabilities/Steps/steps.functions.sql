@@ -1,119 +1,21 @@
 -- How an attempt records its steps. See docs/how-to/steps.md.
 --
 -- Whoever changes the steps of a job locks that job's row first, and an attempt must also have the job's current token. So a new attempt
--- sees every step that an older one will ever record. gaia.write_step takes that lock, and passes the row to its parts as `locked`.
-
--- Returns the limits on one job's steps, signals and calls. `StepLimit` in Swift has the same numbers. We use plpgsql, because PostgreSQL
--- would plan a `language sql` function again for every step.
-create or replace function gaia.step_limits(
-    out steps integer, out output_bytes integer, out total_bytes integer, out signal_bytes integer, out signals integer,
-    out call_depth integer)
-language plpgsql immutable as $$
-begin
-    steps := 10000;
-    -- The ledger does not know the setting limits.output_bytes, so `StepStore` checks it. This is its highest value.
-    output_bytes := 16 << 20;
-    total_bytes := 32 << 20;
-    signal_bytes := 256 << 10;
-    signals := 1000;
-    call_depth := 100;
-end $$;
-
--- Returns an error message if a step or signal name is invalid, or null. We forbid slashes, so that SUBSYSTEM/KEY/NAME is unambiguous.
-create or replace function gaia.flaw_in_step_name(the_name text) returns text
-language sql immutable as $$
-    select case when (octet_length(the_name) between 1 and 200 and the_name !~ '[\x01-\x1f\x7f/]') is not true then
-        '''' || left(coalesce(the_name, ''), 60)
-        || ''' cannot name a step or a signal; use 1 to 200 bytes of printable text without a slash' end
-$$;
-
--- Whether JSON nests deeper than 100 levels (`CanonicalJSON.depthMax`). We must not store such JSON, because workers refuse to parse it.
-create or replace function gaia.is_too_deep(value jsonb) returns boolean
-language sql immutable as $$ select value @? 'strict $.**{100} ? (@.type() == "array" || @.type() == "object")' $$;
+-- sees every step that an older one will ever record. gaia.write_step takes that lock, and passes the row to its parts as `locked`. Then
+-- it reads the job's row in gaia.job_steps, and passes that as `summary`. Both stay as they were before the request.
 
 -- Resets a running job's attempt count and age. We call it when a step ends, because the job has made progress.
 create or replace function gaia.start_afresh(locked gaia.job) returns void
 language sql as $$ update gaia.job set attempt = 1, aged_from = now() where subsystem = locked.subsystem and key = locked.key $$;
 
--- Returns what an 'unstorable' step has in place of its result. The reason completes the sentence "the result was not stored: …".
-create or replace function gaia.unstorable_result(reason text) returns text
-language sql immutable as $$ select '{"message":' || to_json(left(reason, 1000))::text || '}' $$;
-
-create or replace function gaia.total_size_reason() returns text
-language sql immutable as $$
-    select 'it exceeds the limit of ' || (gaia.step_limits()).total_bytes::text
-        || ' bytes for the results of a job; store them elsewhere, and return references'
-$$;
-
--- Returns why the result of a step is too large for a locked job, or null. Its body has run, so we record the step all the same.
--- A step that has begun must be able to finish, and so must an undo. So they have `is_favoured`, which doubles the job's size limit.
-create or replace function gaia.flaw_in_result(locked gaia.job, value text, is_favoured boolean) returns text
-language plpgsql stable as $$
-declare
-    limits constant pg_catalog.record := gaia.step_limits();
-begin
-    return case
-        when octet_length(value) > limits.output_bytes then format(
-            'it has %s bytes, and the limit is %s; store it elsewhere, and return a reference', octet_length(value), limits.output_bytes)
-        when value <> 'null' and locked.step_bytes + octet_length(value) > limits.total_bytes * (1 + is_favoured::integer)
-            then gaia.total_size_reason() end;
-end $$;
-
--- Validates a request to write a step, and returns an error message or null. `stored` is the step's current row, if it has one.
--- `is_new` is true if the step begins with this request. `bytes` is the size of its error. For results, see gaia.flaw_in_result.
-create or replace function gaia.flaw_in_step(
-    locked gaia.job, stored gaia.step, is_new boolean, verb text, the_kind text, the_name text, value text, bytes integer, time_ms bigint,
-    options jsonb)
-returns text
-language plpgsql stable as $$
-declare
-    limits constant pg_catalog.record := gaia.step_limits();
-    is_undo constant boolean := starts_with(the_name, 'undo:');
-begin
-    return coalesce(
-        gaia.flaw_in_step_name(case when is_undo then substr(the_name, 6) else the_name end),
-        case when verb = 'signal' then gaia.flaw_in_step_name(value) end,
-        'the step ''' || the_name || ''' ' || case
-        when is_undo and (not locked.is_undoing or the_kind not in ('step', 'call') or verb in ('declare', 'skip')) then
-            'has a name that begins with ''undo:'', which is for the undos of a job that winds down; give it another name'
-        when stored.kind <> the_kind and not is_new
-            then format('was recorded as a %s, and is a %s now; give it another name', stored.kind, the_kind)
-        when options ->> 'undo' not in ('on-cancel', 'on-failure') or verb = 'declare' and options ->> 'undo' is null
-            then 'needs ''on-cancel'' or ''on-failure'' as its undo'
-        when options ->> 'undo' is not null and (is_undo or the_kind not in ('step', 'call'))
-            then 'cannot have an undo; only a step or a call can, and not another undo'
-        when options ->> 'undo' is not null and not locked.repeatable then
-            'cannot have an undo, because the job is not repeatable; make the job repeatable, and mark single steps instead'
-        when options ->> 'undo' is not null and coalesce(options ->> 'within', stored.within) is not null then
-            'cannot have an undo, because it runs inside another step, which a replay does not run; declare the undo on the outer step'
-        when options ->> 'attempts' !~ '^[1-9]\d{0,8}$' then 'needs at least 1 attempt'
-        when locked.ends_as is not null and not is_undo and (stored.finished_at is null or verb in ('declare', 'skip', 'stop', 'resume'))
-            then 'cannot be written, because the job winds down; run only its undos, and then end the attempt'
-        when not is_new and stored.finished_at is not null or verb in ('forget', 'declare', 'skip', 'resume') then null
-        when verb = 'signal' and locked.debounce is not null then
-            'cannot wait for a signal, because the job is debounced and can be replaced; wait in a job that it enqueues'
-        when the_kind not in ('step', 'all') and not locked.repeatable then
-            'cannot wait, because the job is not repeatable and would start again; make the job repeatable, and mark single steps instead'
-        when (case when verb = 'sleep' then value::bigint end) > gaia.to_ms(now() + '3660 days' - to_timestamp(0))
-            then 'needs a time that is at most 10 years from now'
-        when verb = 'sleep' and time_ms is null and value is null or time_ms < 0
-            or the_kind <> 'step' and time_ms > gaia.to_ms('3660 days') then 'needs a time from 0 to 10 years'
-        -- A step that has begun must be able to finish, and so must an undo. So we refuse them only beyond twice the job's size limit.
-        when (not is_new or is_undo) and (bytes = 0 or locked.step_bytes + bytes <= 2 * limits.total_bytes) then null
-        when stored.number is null and locked.steps >= limits.steps
-            then format('is one more than the limit of %s steps for a job; go on in a new job', limits.steps)
-        when verb <> 'record' and locked.step_bytes + bytes > limits.total_bytes then format(
-            'exceeds the limit of %s bytes for the results of a job; store them elsewhere, and return references', limits.total_bytes)
-        end);
-end $$;
-
 -- Handles a request that must not change a step's outcome: the step has already ended.
 -- Returns the stored state, or 'repeated' if the attempt that wrote the step now tries to record a different output.
-create or replace function gaia.replay_step(locked gaia.job, stored gaia.step, verb text, value text, the_undo text) returns text
+create or replace function gaia.replay_step(locked gaia.job, summary gaia.job_steps, stored gaia.step, verb text, value text, the_undo text)
+returns text
 language plpgsql as $$
 begin
     -- gaia.record_step knows of no undo, and a call can have ended before the deploy that gave it one.
-    if the_undo is not null and the_undo is distinct from stored.undo and locked.ends_as is null then
+    if the_undo is not null and the_undo is distinct from stored.undo and summary.ending is null then
         update gaia.step set undo = the_undo where key = locked.key and subsystem = locked.subsystem and name = stored.name;
     end if;
     if stored.awaited_by = locked.token then
@@ -127,7 +29,8 @@ begin
 end $$;
 
 -- Returns the row of a step that begins now, without storing it. `stored` is its old row, if it runs again. The caller sets its state.
-create or replace function gaia.begun_step(locked gaia.job, stored gaia.step, the_kind text, the_name text, options jsonb) returns gaia.step
+create or replace function gaia.begun_step(
+    locked gaia.job, summary gaia.job_steps, stored gaia.step, the_kind text, the_name text, options jsonb) returns gaia.step
 language plpgsql stable as $$
 declare
     step gaia.step;
@@ -136,8 +39,8 @@ begin
     step.key := locked.key;
     step.name := the_name;
     step.kind := the_kind;
-    step.number := coalesce(stored.number, locked.steps + 1);
-    step.began := case when stored.state in ('running', 'retrying') then stored.began else locked.steps_begun + 1 end;
+    step.number := coalesce(stored.number, summary.steps + 1);
+    step.began := case when stored.state in ('running', 'retrying') then stored.began else summary.steps_begun + 1 end;
     step.token := locked.token;
     step.started_at := case when stored.state in ('running', 'retrying') then stored.started_at else now() end;
     step.within := options ->> 'within';
@@ -162,6 +65,15 @@ end $$;
 create or replace function gaia.store_step(locked gaia.job, stored gaia.step, step gaia.step) returns void
 language plpgsql as $$
 begin
+    -- An application can call gaia.record_step with an old snapshot. We write this row first, so that it gets a serialization failure.
+    insert into gaia.job_steps as summary (subsystem, key, steps, steps_begun, steps_started, step_bytes)
+    values (
+        locked.subsystem, locked.key, step.number, step.began,
+        (step.state = 'started')::integer - (stored.state is not distinct from 'started')::integer,
+        coalesce(octet_length(step.output), 0) - coalesce(octet_length(stored.output), 0))
+    on conflict (key, subsystem) do update
+    set steps = greatest(summary.steps, excluded.steps), steps_begun = greatest(summary.steps_begun, excluded.steps_begun),
+        steps_started = summary.steps_started + excluded.steps_started, step_bytes = summary.step_bytes + excluded.step_bytes;
     if stored.name is not null then
         delete from gaia.step old where old.key = locked.key and old.subsystem = locked.subsystem and old.name = stored.name;
     end if;
@@ -170,14 +82,16 @@ begin
         insert into gaia.type_with_undo (type)
         select locked.type where not exists (select from gaia.type_with_undo where type = locked.type);
     end if;
-    update gaia.job
-    set steps = greatest(steps, step.number), steps_begun = greatest(steps_begun, step.began),
-        steps_started = steps_started + (step.state = 'started')::integer - (stored.state is not distinct from 'started')::integer,
-        step_bytes = step_bytes + coalesce(octet_length(step.output), 0) - coalesce(octet_length(stored.output), 0),
-        -- A failure keeps the count, so that a job that fails with it says how often it was tried.
-        attempt = case when step.finished_at is null or step.kind = 'step' and step.state = 'failed' then attempt else 1 end,
-        aged_from = case when step.finished_at is null or step.kind = 'step' and step.state = 'failed' then aged_from else now() end
-    where subsystem = locked.subsystem and key = locked.key;
+    -- A failure keeps the count, so that a job that fails with it says how often it was tried.
+    if step.finished_at is not null and not (step.kind = 'step' and step.state = 'failed') then
+        update gaia.job set attempt = 1, aged_from = now(), is_plain = false where subsystem = locked.subsystem and key = locked.key;
+    elsif locked.is_plain then
+        update gaia.job set is_plain = false where subsystem = locked.subsystem and key = locked.key;
+    end if;
+    -- An erased job still runs if it is for other people too, and its output can name the erased person.
+    if locked.erased then
+        perform gaia.erase_steps(locked);
+    end if;
 end $$;
 
 -- Returns a step after its body has failed with `error`, without storing it. `options` has the step's retry policy.
@@ -217,14 +131,14 @@ begin
     end if;
     delete from gaia.step old where old.key = locked.key and old.subsystem = locked.subsystem and old.name = stored.name;
     -- If this was the job's last step, free its number. Otherwise a step that is throttled again and again would use up the step limit.
-    update gaia.job
+    update gaia.job_steps
     set steps_started = steps_started - (stored.state = 'started')::integer, steps = steps - (steps = stored.number)::integer
     where subsystem = locked.subsystem and key = locked.key;
 end $$;
 
 -- Applies 'record', 'start' or 'fail' to a step that has not ended.
 create or replace function gaia.write_body(
-    locked gaia.job, stored gaia.step, verb text, the_name text, value text, time_ms bigint, options jsonb,
+    locked gaia.job, summary gaia.job_steps, stored gaia.step, verb text, the_name text, value text, time_ms bigint, options jsonb,
     out answer text, out result text)
 language plpgsql as $$
 declare
@@ -239,7 +153,7 @@ begin
         step.state := 'forgotten';
     else
         if not has_begun then
-            step := gaia.begun_step(locked, stored, 'step', the_name, options);
+            step := gaia.begun_step(locked, summary, stored, 'step', the_name, options);
         end if;
         step.undo := coalesce(options ->> 'undo', step.undo);
         if verb = 'start' then
@@ -260,7 +174,7 @@ begin
         end if;
         if step.state in ('succeeded', 'unstorable', 'failed') then
             step.finished_at := now();
-            step.steps_before := greatest(locked.steps_begun, step.began);
+            step.steps_before := greatest(summary.steps_begun, step.began);
         end if;
         perform gaia.store_step(locked, stored, step);
     end if;
@@ -268,7 +182,7 @@ begin
     result := case answer
         when 'retrying' then (gaia.readable_json(step.output)::jsonb || jsonb_build_object('failures', step.failures))::text
         when 'withdrawn' then null else step.output end;
-    if verb = 'start' and answer = 'started' and not has_begun and locked.steps_doubted then
+    if verb = 'start' and answer = 'started' and not has_begun and summary.steps_doubted then
         perform gaia.store_end(locked.subsystem, locked.key, 'indeterminate', gaia.new_error('unsafe', 'step.indeterminate', format(
             'the step ''%s'' may have run before a failover or a restore, and must not be repeated', the_name)));
         answer := 'stale';
@@ -283,10 +197,11 @@ language plpgsql as $$
 declare
     -- If a deploy has stopped the job, the operator says that the step is gone, and not that it has had no effect.
     keeps_doubt constant boolean := gaia.has_skipped_step(locked);
+    is_undoing constant boolean := (select gaia.is_undoing(ending) from gaia.job_steps_of(locked.subsystem, locked.key));
 begin
     perform gaia.withdraw_waits(locked, array[the_name]);
     update gaia.step
-    set is_skipped = finished_at is not null and (locked.is_undoing or undo is null), is_waived = not locked.is_undoing,
+    set is_skipped = finished_at is not null and (is_undoing or undo is null), is_waived = not is_undoing,
         is_in_doubt = keeps_doubt and undo is not null and gaia.is_uncertain(step), keeps_key = keeps_doubt and keeps_key, failures = 0,
         state = case when finished_at is null then 'skipped' else state end, output = case when finished_at is not null then output end
     where key = locked.key and subsystem = locked.subsystem and name = the_name;
@@ -339,7 +254,7 @@ end $$;
 -- `answer` is the state of the step, with its `result`. Otherwise nothing was written, and `answer` is
 -- - 'forgotten', after 'forget';
 -- - 'repeated': this attempt has recorded another output, which is in `result`;
--- - 'stale': the token no longer owns the job. That is also the answer if 'start' has made the job indeterminate: see gaia.job_changed;
+-- - 'stale': the token no longer owns the job. That is also the answer if 'start' has made the job indeterminate: see gaia.doubt_steps;
 -- - 'busy': send the request again without `is_shared`. With `is_shared`, many jobs' requests share this transaction, so we never
 --   wait for a locked job. A 'call' is then always busy, because it must lock its child;
 -- - 'invalid': `result` says why.
@@ -352,6 +267,7 @@ declare
     given pg_catalog.jsonb := options::jsonb;
     the_kind pg_catalog.text;
     locked gaia.job;
+    summary gaia.job_steps;
     stored gaia.step;
     is_new boolean;
 begin
@@ -365,13 +281,14 @@ begin
         answer := case when is_shared and locked.key is null then 'busy' else 'stale' end;
         return;
     end if;
-    if locked.steps > 0 then
+    select * into summary from gaia.job_steps_of(the_subsystem, the_key);
+    if summary.steps > 0 then
         select * into stored from gaia.step where key = the_key and subsystem = the_subsystem and name = the_name;
     end if;
     the_kind := case when verb in ('record', 'start', 'forget', 'fail') then 'step' when verb in ('stop', 'resume') then 'all'
         when verb in ('declare', 'skip') then coalesce(stored.kind, 'step') else verb end;
     is_new := stored.name is null or stored.state in ('again', 'skipped') and the_kind not in ('all', 'first');
-    result := gaia.flaw_in_step(locked, stored, is_new, verb, the_kind, the_name, value, bytes, time_ms, given);
+    result := gaia.flaw_in_step(locked, summary, stored, is_new, verb, the_kind, the_name, value, bytes, time_ms, given);
     if result is null and is_new and starts_with(the_name, 'undo:') then
         select format('the step ''%s'' needs no undo, so ''%s'' must not run', substr(the_name, 6), the_name) into result
         where not exists (select from gaia.step_by_name(the_subsystem, the_key, substr(the_name, 6)) step where gaia.is_outstanding(step));
@@ -381,25 +298,25 @@ begin
     elsif verb in ('declare', 'skip') then
         select * into answer, result from gaia.write_change(locked, stored, verb, the_name, given ->> 'undo');
     elsif the_kind in ('all', 'first') then
-        select * into answer, result from gaia.write_group(locked, stored, verb, the_name, value::jsonb);
+        select * into answer, result from gaia.write_group(locked, summary, stored, verb, the_name, value::jsonb);
     elsif stored.state = 'withdrawn' then
         answer := stored.state;
     elsif stored.finished_at is not null then
-        answer := gaia.replay_step(locked, stored, verb, value, given ->> 'undo');
+        answer := gaia.replay_step(locked, summary, stored, verb, value, given ->> 'undo');
         result := stored.output;
     elsif verb = 'forget' then
         perform gaia.forget_step(locked, stored, value::bigint);
         answer := 'forgotten';
     elsif the_kind = 'step' then
         if verb = 'record' then
-            result := gaia.flaw_in_result(locked, value, not is_new or starts_with(the_name, 'undo:'));
+            result := gaia.flaw_in_result(summary, value, not is_new or starts_with(the_name, 'undo:'));
         end if;
         if result is not null then
             given := coalesce(given, '{}') || jsonb_build_object('output_error', result);
         end if;
-        select * into answer, result from gaia.write_body(locked, stored, verb, the_name, value, time_ms, given);
+        select * into answer, result from gaia.write_body(locked, summary, stored, verb, the_name, value, time_ms, given);
     else
-        select * into answer, result from gaia.write_wait(locked, stored, is_new, verb, the_name, value, time_ms, given);
+        select * into answer, result from gaia.write_wait(locked, summary, stored, is_new, verb, the_name, value, time_ms, given);
     end if;
 end $$;
 
@@ -449,17 +366,6 @@ begin
     end if;
 end $$;
 
--- Recomputes the step counters in a locked job's row, after an operator or a cancellation has changed its steps.
-create or replace function gaia.count_steps(the_subsystem text, the_key text) returns void
-language plpgsql as $$
-begin
-    update gaia.job
-    set (steps, steps_started, step_bytes) = (
-        select coalesce(max(number), 0), count(*) filter (where state = 'started'), coalesce(sum(octet_length(output)), 0)
-        from gaia.step where key = the_key and subsystem = the_subsystem)
-    where subsystem = the_subsystem and key = the_key;
-end $$;
-
 -- Lets these steps of a locked job run again. They keep their rows, so that they are not new to a replay. A sleep keeps its end. A group
 -- loses its row, because a replay that finds the row follows only the chosen branch.
 create or replace function gaia.reopen_rows(locked gaia.job, names text[]) returns void
@@ -474,20 +380,4 @@ begin
         is_in_doubt = state <> 'started' and gaia.is_uncertain(step)
     where key = locked.key and subsystem = locked.subsystem and name = any (names);
     perform gaia.count_steps(locked.subsystem, locked.key);
-end $$;
-
--- Removes the texts of an erased job from its log, its steps, its signals and the steps that have called it.
-create or replace function gaia.erase_steps(job gaia.job) returns void
-language plpgsql as $$
-begin
-    delete from gaia.job_log where key = job.key and subsystem = job.subsystem;
-    update gaia.step set state = 'erased', output = null
-    where key = job.key and subsystem = job.subsystem and state = 'succeeded' and output <> 'null' and kind not in ('all', 'first');
-    update gaia.step set output = gaia.erased_output(state, output)
-    where key = job.key and subsystem = job.subsystem and output <> gaia.erased_output(state, output) and kind not in ('all', 'first');
-    update gaia.signal set payload = null where key = job.key and subsystem = job.subsystem and payload <> 'null';
-    if job.is_called then
-        update gaia.step set output = gaia.erased_output(state, output)
-        where child_key = job.key and child_subsystem = job.subsystem and output <> gaia.erased_output(state, output);
-    end if;
 end $$;

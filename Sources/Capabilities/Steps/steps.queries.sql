@@ -14,10 +14,10 @@ order by number;
 -- name: recordedSteps :many
 -- null: branch
 select step.name, step.kind, step.state, step.output, step.number, step.undo, step.within, step.failures, step.is_skipped,
-    gaia.is_guarded(step, job) as is_guarded,
+    gaia.is_guarded(step, summary) as is_guarded,
     case when step.kind in ('all', 'first') then (step.output::json ->> 'branch')::int4 end as branch
-from gaia.job, gaia.step
-where job.subsystem = @subsystem and job.key = @key and step.subsystem = @subsystem and step.key = @key;
+from gaia.job_steps summary, gaia.step
+where summary.subsystem = @subsystem and summary.key = @key and step.subsystem = @subsystem and step.key = @key;
 
 -- name: sendSignal :one
 -- @job is SUBSYSTEM/KEY.

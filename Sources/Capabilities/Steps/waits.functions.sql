@@ -32,7 +32,7 @@ end $$;
 
 -- Finishes each waiting step of a locked job whose sleep is over, whose signal came or timed out, or whose child ended. `only_name` limits
 -- this to one step. Only steps that the last attempt reached get signals, because a deploy may have removed the others from the handler.
-create or replace function gaia.end_waits(locked gaia.job, only_name text default null) returns void
+create or replace function gaia.end_waits(locked gaia.job, summary gaia.job_steps, only_name text default null) returns void
 language plpgsql as $$
 declare
     wait gaia.step;
@@ -100,26 +100,29 @@ begin
             continue when wait.kind <> 'sleep' or wait.until > now();
             wait.state := 'succeeded';
         end if;
-        if wait.state = 'succeeded' and locked.step_bytes + bytes + octet_length(wait.output) > (gaia.step_limits()).total_bytes then
+        if wait.state = 'succeeded' and summary.step_bytes + bytes + octet_length(wait.output) > (gaia.step_limits()).total_bytes then
             wait.state := 'unstorable';
             wait.output := gaia.unstorable_result(gaia.total_size_reason());
         end if;
         update gaia.step
-        set state = wait.state, output = wait.output, finished_at = now(), steps_before = greatest(locked.steps_begun, wait.began),
+        set state = wait.state, output = wait.output, finished_at = now(), steps_before = greatest(summary.steps_begun, wait.began),
             is_in_doubt = wait.is_in_doubt
         where key = locked.key and subsystem = locked.subsystem and name = wait.name;
         bytes := bytes + coalesce(octet_length(wait.output), 0);
     end loop;
     if bytes > 0 then
-        update gaia.job set step_bytes = step_bytes + bytes where subsystem = locked.subsystem and key = locked.key;
+        update gaia.job_steps set step_bytes = step_bytes + bytes where subsystem = locked.subsystem and key = locked.key;
+        if locked.erased then
+            perform gaia.erase_steps(locked);
+        end if;
     end if;
 end $$;
 
 -- Tells the running attempt of a locked job to wait for a step, unless the wait is over. Returns the step's state and output.
-create or replace function gaia.await_step(locked gaia.job, the_name text, out answer text, out result text)
+create or replace function gaia.await_step(locked gaia.job, summary gaia.job_steps, the_name text, out answer text, out result text)
 language plpgsql as $$
 begin
-    perform gaia.end_waits(locked, the_name);
+    perform gaia.end_waits(locked, summary, the_name);
     update gaia.step set awaited_by = case state when 'waiting' then locked.token else awaited_by end, is_told = state <> 'waiting'
     where key = locked.key and subsystem = locked.subsystem and name = the_name
     returning state, output into answer, result;
@@ -130,8 +133,8 @@ end $$;
 
 -- Starts or continues a step that waits: a 'sleep', a 'signal' or a 'call'. If what it waits for has already happened, it ends at once.
 create or replace function gaia.write_wait(
-    locked gaia.job, stored gaia.step, is_new boolean, verb text, the_name text, value text, time_ms bigint, options jsonb,
-    out answer text, out result text)
+    locked gaia.job, summary gaia.job_steps, stored gaia.step, is_new boolean, verb text, the_name text, value text, time_ms bigint,
+    options jsonb, out answer text, out result text)
 language plpgsql as $$
 declare
     the_signal constant pg_catalog.text := case verb when 'signal' then value end;
@@ -142,7 +145,7 @@ begin
         update gaia.step set token = locked.token, signal = the_signal, undo = coalesce(options ->> 'undo', undo)
         where key = locked.key and subsystem = locked.subsystem and name = the_name;
     else
-        wait := gaia.begun_step(locked, stored, verb, the_name, options);
+        wait := gaia.begun_step(locked, summary, stored, verb, the_name, options);
         if verb = 'call' then
             -- The call was undone. Its child has succeeded, or an operator has said so.
             if stored.began = 0 and stored.child_key = value::jsonb ->> 'key'
@@ -169,7 +172,7 @@ begin
             case when verb <> 'call' then now() + gaia.from_ms(time_ms) end);
         perform gaia.store_step(locked, stored, wait);
     end if;
-    select * into answer, result from gaia.await_step(locked, the_name);
+    select * into answer, result from gaia.await_step(locked, summary, the_name);
 end $$;
 
 -- Withdraws the open waits of a locked job, and asks the leader to stop their children. `names` limits this to some steps. With
@@ -193,7 +196,3 @@ begin
     select bool_or(is_stopping) into has_calls from withdrawn;
     perform gaia.wake_later(locked.subsystem, locked.key) where has_calls;
 end $$;
-
--- Returns why a job winds down, or null if it does not.
-create or replace function gaia.undo_reason(job gaia.job) returns text
-language sql immutable as $$ select case when job.is_undoing then coalesce(job.ending_error ->> 'message', 'cancelled') end $$;

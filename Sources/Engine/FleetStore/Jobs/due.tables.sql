@@ -60,5 +60,7 @@ create table gaia.wake (
     key text not null,
     -- The upstream job whose dependency the leader must check. If null, the leader checks the job's own waits: see gaia.wake_job.
     upstream_subsystem text,
-    upstream_key text
+    upstream_key text,
+    -- True if the leader could not follow a row, and has put it back. A notification would make it try again without a pause.
+    is_quiet boolean not null default false
 ) with (autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);

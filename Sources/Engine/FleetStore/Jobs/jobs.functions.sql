@@ -111,7 +111,7 @@ end $$;
 
 drop trigger if exists notify on gaia.wake;
 create constraint trigger notify after insert on gaia.wake initially deferred
-for each row when (current_setting('gaia.follows_wakes', true) is distinct from 'on') execute function gaia.notify_at_commit('gaia_wake');
+for each row when (not new.is_quiet) execute function gaia.notify_at_commit('gaia_wake');
 
 -- Tells the leader that a job is due: see notifying.functions.sql.
 drop trigger if exists notify on gaia.scheduled_job;

@@ -1,8 +1,8 @@
--- How a job begins to wait in a step, and how the leader wakes jobs. The rules are in waking.functions.sql.
+-- How a job begins to wait in a step, and how the leader wakes jobs. See waking.functions.sql.
 
 -- name: suspend :count
 -- Decides when to wake the jobs whose attempts ended to wait in a step. Run it after `SQL.complete`, in the same transaction.
-select gaia.suspend(subsystem, key, token)
+select gaia.begin_wait(subsystem, key, token)
 from unnest(@subsystems::text[], @keys::text[], @tokens::int8[]) as given (subsystem, key, token);
 
 -- name: followWakes :optional
