@@ -1,31 +1,7 @@
 -- Erases a person: see docs/how-to/erasing.md. A job is a person's if they are its subject, or are in a declared field of its payload.
 --
--- An id is first added to gaia.erased_person. From then on gaia.screen_job removes that person from every job that is written.
--- So erasing a stored job means writing it again, and a job that was still in a queue is erased when it arrives.
-
--- Blanks the message of an error. It also removes its traceback, and the name of its step, which a handler can build from a person's id.
-create or replace function gaia.without_message(error jsonb) returns jsonb
-language sql immutable as $$ select error - 'step' - 'traceback' || '{"message": "(erased)"}' $$;
-
-create or replace function gaia.without_messages(errors jsonb) returns jsonb
-language sql immutable as $$
-    select coalesce(jsonb_agg(gaia.without_message(error) order by number), '[]')
-    from jsonb_array_elements(errors) with ordinality as entry (error, number)
-$$;
-
--- Blanks the output, progress note and error messages that an attempt of an erased job writes. Such a job still runs if it is for other
--- people too. Its handler gets the payload from the broker's message, so what it writes can still name the erased person.
-create or replace function gaia.screen_attempt() returns trigger
-language plpgsql as $$
-begin
-    new.output := case when new.output is not null then 'null' end;
-    new.progress := new.progress - 'note';
-    new.errors := gaia.without_messages(new.errors);
-    new.ending_error := gaia.without_message(new.ending_error);
-    return new;
-end $$;
-create or replace trigger job_attempt before update of output, progress on gaia.job
-for each row when (old.erased and old.state = 'running') execute function gaia.screen_attempt();
+-- An id is first added to gaia.erased_person. From then on screening.functions.sql removes that person from every job that is written.
+-- So erasing a stored job means screening it again, and a job that was still in a queue is erased when it arrives.
 
 -- Removes erased people from a schedule's payload when it is written. We refuse the schedule if it is only for erased people.
 create or replace function gaia.screen_schedule() returns trigger
@@ -41,89 +17,14 @@ end $$;
 create or replace trigger cron_people before insert or update of type, subject, payload on gaia.cron
 for each row execute function gaia.screen_schedule();
 
--- Removes erased people from a job that is being written, and fills gaia.job.people from its payload. A job that is for other people too
--- can still run. A job that is only for erased people is cancelled, even if it has failed, so that nobody can retry it. Only a succeeded
--- job keeps its state.
-create or replace function gaia.screen_job() returns trigger
-language plpgsql as $$
-declare
-    people text[];
-    rest text;
-begin
-    -- Retention is emptying the payload. The job's errors stay, so `people` must stay too, for a later erasure to find the job.
-    if new.details_removed and not old.details_removed then
-        return new;
-    end if;
-    people := gaia.people_in(new.type, new.payload);
-    -- If retention has emptied the payload earlier, this write can only come from an erasure. So we erase the job completely.
-    if new.details_removed or gaia.erased_among(people || new.subject) <> '{}'
-        -- If an insert repeats a stored job, leave the new row unchanged, because the claim compares the two. `gaia forget` erases the
-        -- stored row separately. We lock that row, so that retention cannot delete it in the meantime.
-        and (tg_op = 'UPDATE' or not exists (select from gaia.job where subsystem = new.subsystem and key = new.key for no key update))
-    then
-        rest := case when not new.details_removed then gaia.without_erased(new.type, new.subject, new.payload) end;
-        people := gaia.people_in(new.type, rest);
-        new.erased := true;
-        new.payload := coalesce(rest, '{}');
-        -- A job enqueued from SQL has no hash until the dispatcher normalises its payload. Keep it null if the job will still run.
-        new.payload_hash := case when rest is null or new.payload_hash is not null then gaia.text_hash(new.payload) end;
-        new.output := case when new.output is not null then 'null' end;
-        new.progress := null;
-        new.errors := gaia.without_messages(new.errors);
-        new.ending_error := gaia.without_message(new.ending_error);
-        -- A request to cancel the job can have come before the job, and its reason can name the person.
-        if tg_op = 'INSERT' then
-            update gaia.cancellation set reason = '(erased)' where subsystem = new.subsystem and key = new.key;
-        end if;
-        if rest is null then
-            new.subject := null;
-            new.headers := null;
-            new.producer := null;
-            new.parent_subsystem := null;
-            new.parent_key := null;
-            new.parent_created_at := null;
-            new.planned_in := null;
-            -- A group's name often contains the person's id, so clear it. The backlog keeps the name until the job has left its group.
-            new.group_name := null;
-            new.group_skips := false;
-            new.debounce := null;
-            new.debounce_max := null;
-            -- A run's name can contain a person's id. When we erase the last job of a run, we also remove the name from its cancellation.
-            update gaia.run_cancellation set run = null, reason = '(erased)'
-            where hash = gaia.text_hash(new.run) and not exists (
-                select from gaia.job where job.run = new.run and job.subsystem || '/' || job.key <> new.subsystem || '/' || new.key);
-            new.run := null;
-        end if;
-        if rest is null and new.state <> 'succeeded' then
-            new.attempt := case when tg_op = 'UPDATE' then new.attempt else 0 end;
-            new := gaia.cancel_erased(new);
-        end if;
-    end if;
-    new.people := null;
-    if people is not null then
-        new.people := (select array_agg(hashtextextended(person, 0)) from unnest(people) person);
-    end if;
-    return new;
-end $$;
-
--- Creates the trigger for gaia.screen_job. It fires only for jobs that have a subject, or whose type is in gaia.person_field.
-create or replace function gaia.watch_people() returns void
-language plpgsql as $$
-begin
-    execute format(
-        'create or replace trigger job_people before insert or update of payload on gaia.job for each row
-        when (new.subject is not null or new.type = any (%L::text[])) execute function gaia.screen_job()',
-        array(select type from gaia.person_field order by type));
-end $$;
-select gaia.watch_people();
-
--- Declares which payload field of a job type has a person's id, so that an erasure finds those jobs. With `list`, the field is in each
--- entry of that array. It applies to jobs that are written from now on. Only the owner of the schema can call it.
---   select gaia.declare_people('shop.ship.v1', 'customer', list => 'parcels');
-create or replace function gaia.declare_people(type text, member text, list text default null) returns void
-language sql as $$
-    insert into gaia.person_field values ($1, $2, $3) on conflict on constraint person_field_pkey do update set member = $2, list = $3;
-    select gaia.watch_people();
+-- Lists the jobs of a person, each once. The caller must allow bitmap scans.
+create or replace function gaia.jobs_of_person(person text) returns table (subsystem text, key text, subject text)
+language sql stable as $$
+    select subsystem, key, subject::text from gaia.job where subject in (person, 'user:' || person)
+    union all
+    select job.subsystem, job.key, subject::text from gaia.job_people named, gaia.job_by_key(named.subsystem, named.key) job
+    where people && array[hashtextextended(person, 0), hashtextextended('user:' || person, 0)]
+      and (subject in (person, 'user:' || person)) is not true
 $$;
 
 -- Erases a person from up to `jobs_max` of their jobs, and returns how many. We skip jobs that another transaction has locked.
@@ -139,24 +40,33 @@ begin
     end if;
     select array_agg(subsystem), array_agg(key), array_agg(state) into subsystems, keys, states
     from (
-        select subsystem, key, state from gaia.job
-        where subject in (person, 'user:' || person) or people && array[hashtextextended(person, 0), hashtextextended('user:' || person, 0)]
+        select job.* from gaia.jobs_of_person(person) named, lateral (
+            select subsystem, key, state from gaia.job
+            where subsystem = named.subsystem and key = named.key and subject is not distinct from named.subject
+            for no key update skip locked) job
         limit jobs_max
-        for no key update skip locked
     ) locked;
-    with erased as (
-        -- `payload = payload` fires gaia.screen_job, which does the erasing. If a newer debounced job has replaced this one, `output` is a
-        -- copy of that job's output, and we blank it too.
-        update gaia.job
-        set payload = payload, people = null, output = case when replaced_by is null or output is null then output else 'null' end
-        from unnest(subsystems, keys, states) as locked (subsystem, key, state)
-        where job.subsystem = locked.subsystem and job.key = locked.key
-        returning job.subsystem, job.key, job.state, locked.state as old_state, replaced_by is not null and is_called as is_copied
-    ), calls as (
-        update gaia.step set output = gaia.erased_output(step.state, output)
-        from erased
-        where is_copied and child_key = erased.key and child_subsystem = erased.subsystem
-          and output <> gaia.erased_output(step.state, output)
+    -- If a newer debounced job has replaced a job, its output and its row in gaia.job_people are copies from that job.
+    update gaia.job set output = 'null'
+    where ctid = any (array(
+        select (select ctid from gaia.job where subsystem = given.subsystem and key = given.key and output is not null)
+        from unnest(subsystems, keys) as given (subsystem, key), gaia.job_order_of(given.subsystem, given.key)
+        where replaced_by is not null));
+    perform gaia.erase_copied_results(given.subsystem, given.key)
+    from unnest(subsystems, keys) as given (subsystem, key), gaia.job_order_of(given.subsystem, given.key) where replaced_by is not null;
+    delete from gaia.job_people where key = any (keys) and (subsystem, key) in (select * from unnest(subsystems, keys));
+    perform gaia.screen_jobs(subsystems, keys);
+    perform gaia.follow_erasure(subsystems, keys, states);
+    return coalesce(cardinality(keys), 0);
+end $$;
+
+-- Stops and answers the jobs that gaia.erase_jobs has just erased, and erases what operators see of them. `states` are their old states.
+create or replace function gaia.follow_erasure(subsystems text[], keys text[], states text[]) returns void
+language plpgsql as $$
+begin
+    with erased as materialized (
+        select job.subsystem, job.key, job.state, old_state
+        from unnest(subsystems, keys, states) as given (subsystem, key, old_state), gaia.job_by_key(given.subsystem, given.key) job
     ), ended as materialized (
         select * from erased where state = 'cancelled' and old_state in ('scheduled', 'queued', 'running', 'retrying')
     ), answers as (
@@ -174,7 +84,6 @@ begin
     )
     update gaia.discarded_job failure set message = '(erased)', host = '', fingerprint = gaia.cause_name(failure.type, failure.code, '')
     from erased where failure.subsystem = erased.subsystem and failure.key = erased.key and erased.state = 'discarded';
-    return coalesce(cardinality(keys), 0);
 end $$;
 
 -- Removes a person's id from the name of something that is about them. Letters and digits beside the id make it another word.

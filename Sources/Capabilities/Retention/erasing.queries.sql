@@ -23,13 +23,11 @@ union select split_part(name, '.', 2) from (select name from gaia.limit_rule uni
 order by 1;
 
 -- name: bitmapScans :count
--- Allows bitmap scans for the rest of this transaction. The index job_people cannot be read in any other way.
+-- Allows bitmap scans for the rest of this transaction. The index job_people_named cannot be read in any other way.
 select set_config('enable_bitmapscan', 'on', true);
 
 -- name: eraseJobsLeft :one
-select count(*) from gaia.job
-where subject in (@person::text, 'user:' || @person)
-   or people && array[hashtextextended(@person, 0), hashtextextended('user:' || @person, 0)];
+select count(*) from gaia.jobs_of_person(@person);
 
 -- name: eraseSchedules :one
 -- Removes the schedules of erased people, and their entries in the schedules that they share with others.
@@ -48,24 +46,8 @@ with screened as materialized (
 select count(*) from screened where rest is distinct from payload;
 
 -- name: eraseFilters :count
--- Clears each bulk action's filter that names a person, as a subject, by their run, or as a text to search for. That text must be the
--- id, or contain it as a whole JSON string: 'order-7' is not about the person 7. An action that has counted its jobs can go on without a
--- filter. An action's patch can name the person too. Then we clear it and end the action, so the id gets into no more payloads.
-update gaia.bulk_action
-set filter = null, search_cursor = '', (state, patch) = (
-    select case
-            when state = 'counting' or is_named and state = 'ready' then 'abandoned'
-            when is_named and state in ('running', 'failed') then 'stopped'
-            else state end,
-        case when not is_named then patch end
-    from gaia.patch_names(patch, @person) is_named)
-where rtrim(filter ->> 'subject', '*') in (@person, 'user:' || @person) or gaia.patch_names(patch, @person)
-   or strpos(filter ->> 'run', @person) > 0 and coalesce(
-        gaia.people_of_target('', filter ->> 'run', 'run') && array[hashtextextended(@person, 0), hashtextextended('user:' || @person, 0)],
-        false)
-   or exists (
-        select from unnest(array[lower(filter ->> 'error'), lower(filter ->> 'payload')]) searched
-        where searched in (lower(@person), 'user:' || lower(@person)) or gaia.patch_names(searched, lower(@person)));
+-- Removes a person from what operators have asked to do with many jobs.
+select gaia.erase_from_actions(@person)::text;
 
 -- name: eraseRecords :one
 -- Removes a person's id from the records that are about them, and returns how many there were. It must run before their jobs and
@@ -97,16 +79,15 @@ with person as (
         -- wrote both. The line of a request that sets a weight does not name the subject, so we look for that in the answer.
         or people is null and (begun_at in (select at from lines) or strpos(answer, '"subject":' || to_json(@person)::text) > 0)
     returning 1
-), bulk_actions as (
-    update gaia.bulk_action set reason = '(erased)' from person where filter ->> 'subject' = any (subjects) returning 1
 ), runs as (
     -- Erasing the last job of a run does this too, but retention can have deleted the jobs.
     update gaia.run_cancellation request set run = null, reason = '(erased)'
-    where run in (select target from lines) and not exists (select from gaia.job where job.run = request.run)
+    where run in (select target from lines) and not exists (select from gaia.job_family family where family.run = request.run)
 ), dead_letters as (
     update gaia.dead_letter set subject = null, run = null from person where subject = any (subjects) returning 1
 )
-select count(*) from (table actions union all table requests union all table bulk_actions union all table dead_letters) changed;
+select count(*) + gaia.erase_action_reasons(@person) as count
+from (table actions union all table requests union all table dead_letters) changed;
 
 -- name: eraseJobs :one
 select gaia.erase_jobs(@person, @jobs_max);

@@ -2,21 +2,27 @@
 
 -- name: retainRanges :many
 -- returns: RetentionRange
--- not null: start
--- Lists each combination of type and `kept_as` with the time of its oldest job. Each takes one lookup in the index job_kept.
-with recursive first (type, kept_as, kept_from) as (
-    (select type collate "C", kept_as, kept_from from gaia.job where kept_from is not null order by 1, 2, 3 limit 1)
+-- not null: type, part, start
+-- Lists each combination of type and `kept_as` with the time of its oldest job. Each takes a few lookups in the indexes job_kept and
+-- job_batch_kept.
+with recursive known (type) as (
+    select least(
+        (select min(type) from gaia.kept_job where kept_from is not null), (select min(type) from gaia.job_batch where kept_as is not null))
     union all
-    select next.* from first, lateral (
-        -- Find this type's next `kept_as`, or else the next type. If we compared both columns at once, PostgreSQL could scan many jobs.
-        (select type collate "C", kept_as, kept_from from gaia.job
-            where kept_from is not null and type collate "C" = first.type and kept_as > first.kept_as order by 1, 2, 3 limit 1)
-        union all
-        (select type collate "C", kept_as, kept_from from gaia.job
-            where kept_from is not null and type collate "C" > first.type order by 1, 2, 3 limit 1)
-        limit 1) next
+    select least(
+        (select min(type) from gaia.kept_job where kept_from is not null and type > known.type),
+        (select min(type) from gaia.job_batch where kept_as is not null and type > known.type))
+    from known where type is not null
 )
-select type, kept_as as part, kept_from as start from first;
+select type, part, start
+from known, unnest('{details,discarded,succeeded}'::text[]) part, lateral (
+    select least(
+        (select min(kept_from) from gaia.kept_job where type = known.type and kept_as = part),
+        (select min((select min(created_at) from gaia.job_batch where type = known.type and kept_as = kind))
+            from unnest(gaia.batches_for(part)) kind))
+    offset 0) oldest (start)
+where start is not null
+order by type, part;
 
 -- name: retainAwaited :one
 -- Returns the time, and whether something that waits for a job that has not arrived is old enough to be deleted.
@@ -25,7 +31,7 @@ select now(),
         select from gaia.cancellation
         where requested_at < due and not exists (select from gaia.job_by_key(cancellation.subsystem, cancellation.key)))
     or exists (select from gaia.run_cancellation where requested_at < due)
-    or exists (select from gaia.signal where is_early and sent_at < due)
+    or gaia.has_early_signals(due)
     or exists (select from gaia.waiter where created_at < due) as is_due
 from (select now() - @hours::int4 * interval '1 hour') ages (due);
 
@@ -39,24 +45,11 @@ with round as materialized (
 select (outcome).deleted, (outcome).next from round;
 
 -- name: retainSignals :one
--- Deletes old signals whose job never arrived. If the job has arrived, we clear `is_early`, and the signal then stays as long as
--- the job does. @lag_ms, @unread: see `QueueLags`.
-with old as materialized (
-    select key, number, exists (select from gaia.job_by_key(signal.subsystem, signal.key)) as has_job
-    from gaia.signal
-    where is_early and sent_at < now() - @hours::int4 * interval '1 hour' - gaia.from_ms(@lag_ms::int8)
-      and subsystem <> all (@unread::text[]) and exists (select from gaia.leader where term = @term)
-    order by sent_at
-    limit @at_most::int4
-    for update skip locked
-), kept as (
-    update gaia.signal set is_early = false
-    where key = any (array(select key from old where has_job)) and number = any (array(select number from old where has_job))
-), gone as (
-    delete from gaia.signal
-    where key = any (array(select key from old where not has_job)) and number = any (array(select number from old where not has_job))
+-- Deletes old signals whose job never arrived, and returns how many it has looked at. @lag_ms, @unread: see `QueueLags`.
+with old (sent_before, unread) as (
+    select now() - @hours::int4 * interval '1 hour' - gaia.from_ms(@lag_ms::int8), @unread::text[] from gaia.leader where term = @term
 )
-select count(*) from old;
+select coalesce((select gaia.delete_early_signals(sent_before, unread, @at_most::int4) from old), 0) as count;
 
 -- name: retainRest :count
 -- Deletes old rows from the smaller tables, such as gone workers and dead letters. We leave locked rows to the next round.
@@ -134,10 +127,11 @@ with now_leading as (
         order by at limit 200000 for update skip locked))
 ), used_keys as (
     -- By then, services have forgotten the idempotency keys of the deleted job.
-    delete from gaia.used_key
+    delete from gaia.noted_key
     where ctid = any (array(
-        select ctid from gaia.used_key where deleted_at < now() - interval '30 days' and exists (select from now_leading)
-        order by deleted_at limit 200000 for update skip locked))
+        select ctid from gaia.noted_key
+        where reason collate "C" = 'used' and noted_at < now() - interval '30 days' and exists (select from now_leading)
+        order by noted_at limit 200000 for update skip locked))
 ), actions as (
     delete from gaia.operator_action where at < now() - interval '90 days' and exists (select from now_leading)
 ), requests as (
@@ -149,8 +143,6 @@ with now_leading as (
             select ctid as place, sent_at, row_number() over (order by sent_at desc) as number
             from gaia.request where sender = senders.sender) sent
         where sent_at < now() - interval '1 day' or number > case when starts_with(sender, 'user:') then 1000 else 100000 end))
-), bulk_actions as (
-    delete from gaia.bulk_action where not has_rows and created_at < now() - interval '90 days' and exists (select from now_leading)
 ), cron_jobs as (
     delete from gaia.cron_job
     where exists (select from now_leading) and not gaia.is_unfinished(subsystem, key) and not exists (
@@ -160,10 +152,12 @@ with now_leading as (
     where ctid = any (array(
         select ctid from gaia.cron_skip where at < now() - interval '90 days' and exists (select from now_leading)
         for update skip locked))
+), closures as (
+    delete from gaia.limit_closed
+    where name = any (array(
+        select name from gaia.limit_closed where until < now() and exists (select from now_leading) for update skip locked))
 )
-delete from gaia.limit_closed
-where name = any (array(
-    select name from gaia.limit_closed where until < now() and exists (select from now_leading) for update skip locked));
+select gaia.delete_old_actions(now() - interval '90 days')::text from now_leading;
 
 -- name: retainHistory :one
 -- Deletes old history. We keep the rows for minutes, hours and days about twice as long as the longest chart that uses them.

@@ -5,7 +5,7 @@
 
 -- Whether `parent` finds a job that an earlier job with its key has made, under a key that contains the parent's own as a word.
 -- Any other key, such as 'rates-2026', names the same work whoever sends it.
-create or replace function gaia.is_left_over(stored gaia.job, parent gaia.job) returns boolean
+create or replace function gaia.is_left_over(stored gaia.job_family, parent gaia.job) returns boolean
 language sql immutable as $$
     select case when (stored.parent_subsystem, stored.parent_key) = (parent.subsystem, parent.key)
         and stored.parent_created_at <> parent.created_at
@@ -20,8 +20,13 @@ declare
     locked gaia.job;
 begin
     select * into locked from gaia.job
-    where subsystem = the_subsystem and key = the_key and gaia.is_left_over(job, parent) for no key update;
+    where subsystem = the_subsystem and key = the_key
+      and (select gaia.is_left_over(family, parent) from gaia.job_family_of(the_subsystem, the_key) family)
+    for no key update;
     if not found then
+        return;
+    -- Its parent can have changed while we waited for the lock.
+    elsif not (select gaia.is_left_over(family, parent) from gaia.job_family_of(the_subsystem, the_key) family) then
         return;
     elsif locked.state not in ('succeeded', 'cancelled') and not locked.is_dropped
         or (select is_needed or is_key_needed from gaia.need_for(the_subsystem, the_key)) then
@@ -34,6 +39,16 @@ begin
     perform gaia.delete_jobs(the_subsystem, array[the_key]);
 end $$;
 
+-- Whether a job that a parent has enqueued has never run, and is withdrawn or is from before `parent` was retried.
+create or replace function gaia.is_from_old_plan(stored gaia.job, parent gaia.job) returns boolean
+language plpgsql stable as $$
+begin
+    return (
+        select is_planned and gaia.has_never_run(stored) and (gaia.why_ended(stored.state, stored.errors) = 'withdrawn'
+            or stored.created_at < parent.retried_at and parent_created_at = parent.created_at)
+        from gaia.job_family_of(stored.subsystem, stored.key)) is true;
+end $$;
+
 -- Prepares the ledger for a child that the running job `parent` enqueues under a key that is taken. `child` and `after` are as in
 -- gaia.fan_out. Returns true if we have deleted a job that a correction has made obsolete. The caller must then recall its dependents.
 create or replace function gaia.make_room(parent gaia.job, child jsonb, after jsonb) returns boolean
@@ -42,18 +57,19 @@ declare
     the_subsystem constant pg_catalog.text := split_part(child ->> 'type', '.', 1);
     the_key constant pg_catalog.text := child ->> 'key';
     locked gaia.job;
+    family gaia.job_family;
     is_outdated boolean;
     is_same boolean;
 begin
     perform gaia.delete_left_over(parent, the_subsystem, the_key);
     select * into locked from gaia.job
-    where subsystem = the_subsystem and key = the_key and is_planned and gaia.has_never_run(job)
-      and (gaia.why_ended(state, errors) = 'withdrawn' or created_at < parent.retried_at and parent_created_at = parent.created_at)
-    for no key update;
-    if not found then
+    where subsystem = the_subsystem and key = the_key and gaia.is_from_old_plan(job, parent) for no key update;
+    -- We ask again, because its family can have changed while we waited for the lock.
+    if not found or not gaia.is_from_old_plan(locked, parent) then
         return false;
     end if;
-    is_outdated := (locked.parent_subsystem, locked.parent_key) = (parent.subsystem, parent.key)
+    select * into family from gaia.job_family_of(the_subsystem, the_key);
+    is_outdated := (family.parent_subsystem, family.parent_key) = (parent.subsystem, parent.key)
         and not locked.erased and not locked.details_removed;
     is_same := case when is_outdated then gaia.is_same_json(locked.payload, child ->> 'payload') and gaia.has_same_envelope(
         locked, child ->> 'type', coalesce(child ->> 'subject', parent.subject), child -> 'headers', not child ? 'subject') end;
@@ -64,16 +80,18 @@ begin
         delete from gaia.scheduled_job where subsystem = the_subsystem and key = the_key;
         delete from gaia.cancellation where subsystem = the_subsystem and key = the_key;
         delete from gaia.unpublished where subsystem = the_subsystem and key = the_key;
-        delete from gaia.dependency where subsystem = the_subsystem and key = the_key;
         perform gaia.settle(the_subsystem, array[key], array[taken_at], true) from gaia.backlog_by_key(the_subsystem, the_key);
         return true;
-    elsif is_outdated and locked.is_cleanup and locked.waits_for = 'jobs' and locked.type = child ->> 'type' then
+    elsif is_outdated and family.is_cleanup and locked.waits_for = 'jobs' and locked.type = child ->> 'type' then
         -- The correction has kept this clean-up job, because a part of the old plan has run. It now cleans up after both plans.
-        update gaia.job
-        set payload = child ->> 'payload', sender = child ->> 'sender', headers = child -> 'headers',
-            subject = coalesce(child ->> 'subject', parent.subject), has_own_subject = child ? 'subject',
-            payload_hash = case when payload_hash is not null then gaia.text_hash(child ->> 'payload') end
-        where subsystem = the_subsystem and key = the_key and not is_same;
+        if not is_same then
+            update gaia.job
+            set payload = child ->> 'payload', payload_hash = null, sender = child ->> 'sender', headers = child -> 'headers',
+                subject = coalesce(child ->> 'subject', parent.subject)
+            where subsystem = the_subsystem and key = the_key;
+            update gaia.job_family set has_own_subject = child ? 'subject' where key = the_key and subsystem = the_subsystem;
+            perform gaia.screen_jobs(array[the_subsystem], array[the_key]);
+        end if;
         perform gaia.add_dependencies(the_subsystem, the_key, after);
     end if;
     return false;

@@ -3,6 +3,14 @@
 -- No trigger fires for a job that is stored, claimed and succeeds. But PostgreSQL still prepares a trigger's condition for every statement,
 -- so keep it short. Add no `before` trigger: it would make PostgreSQL lock each row once more.
 
+-- Removes the texts of an erased job from its log, and from whatever is attached to it. The call can be repeated.
+create or replace function gaia.erase_records(job gaia.job) returns void
+language plpgsql as $$
+begin
+    delete from gaia.job_log where key = job.key and subsystem = job.subsystem;
+    perform gaia.erase_attached(job);
+end $$;
+
 create or replace function gaia.job_changed() returns trigger
 language plpgsql set enable_seqscan = off set jit = off as $$
 declare
@@ -61,14 +69,16 @@ declare
     batch pg_catalog.record;
 begin
     for batch in
-        select subsystem, array_agg(key) as keys, array_agg(key) filter (where not is_plain) as attached,
-            array_agg(created_at) as times
+        select subsystem, array_agg(key) as keys, array_agg(key) filter (where errors <> '[]') as with_errors,
+            array_agg(key) filter (where not is_plain) as attached, array_agg(created_at) filter (where not is_plain) as times,
+            array_agg(key) filter (where created_at = now()) as just_stored
         from gone group by subsystem
     loop
-        perform gaia.unlist_jobs(batch.subsystem, batch.keys, batch.times);
-        delete from gaia.job_log where key = any (batch.keys) and subsystem = batch.subsystem;
-        delete from gaia.missing_output where key = any (batch.keys) and subsystem = batch.subsystem;
+        delete from gaia.job_log where key = any (batch.keys) and subsystem = batch.subsystem and exists (select from gaia.job_log);
+        delete from gaia.missing_output where key = any (batch.with_errors) and subsystem = batch.subsystem;
+        perform gaia.unlist_new_jobs(batch.subsystem, batch.just_stored);
         continue when batch.attached is null;
+        perform gaia.unlist_jobs(batch.subsystem, batch.attached, batch.times);
         delete from gaia.job_deadline where key = any (batch.attached) and subsystem = batch.subsystem;
         delete from gaia.job_revision where key = any (batch.attached) and subsystem = batch.subsystem;
         delete from gaia.job_people where key = any (batch.attached) and subsystem = batch.subsystem;
@@ -79,24 +89,32 @@ end $$;
 create or replace trigger jobs_deleted after delete on gaia.job referencing old table as gone
 for each statement execute function gaia.jobs_deleted();
 
--- Takes deleted jobs out of gaia.job_batch. `times` has their created_at. We skip a row that another transaction has locked.
+-- Deletes the rows of gaia.job_batch that these deleted jobs have for themselves. `times` has their created_at. Retention drops a deleted
+-- job from any row that it visits. It finishes with a row only if that has one job, which is not plain. So we need not search other rows.
 create or replace function gaia.unlist_jobs(the_subsystem text, the_keys text[], times timestamptz[]) returns void
 language plpgsql as $$
 begin
-    with gone as materialized (
-        select created_at, array_agg(key) as keys from unnest(the_keys, times) as job (key, created_at) group by created_at
-    ), shared as materialized (
-        select locked.ctid as place, array(select unnest(locked.keys) except select unnest(gone.keys)) as rest,
-            cardinality(locked.keys) as size
-        from gone, lateral (
-            select ctid, keys from gaia.job_batch
-            where not is_single and created_at = gone.created_at and subsystem = the_subsystem for update skip locked) locked
-    ), shortened as (
-        update gaia.job_batch set keys = rest from shared where job_batch.ctid = place and cardinality(rest) between 1 and size - 1
-    )
     delete from gaia.job_batch
-    where ctid = any (array(select place from shared where rest = '{}') || array(
+    where ctid = any (array(
         select locked.ctid from unnest(the_keys, times) as job (key, created_at), lateral (
             select ctid from gaia.job_batch
-            where is_single and created_at = job.created_at and hash = gaia.key_hash(the_subsystem, job.key) for update skip locked) locked));
+            where is_single and created_at = job.created_at and hash = gaia.key_hash(the_subsystem, job.key)
+            for update skip locked) locked));
+end $$;
+
+-- Takes jobs out of gaia.job_batch that this transaction has stored and deleted. It can store their keys again, with the same time.
+create or replace function gaia.unlist_new_jobs(the_subsystem text, the_keys text[]) returns void
+language plpgsql strict as $$
+begin
+    perform gaia.unlist_jobs(the_subsystem, the_keys, array_fill(now(), array[cardinality(the_keys)]));
+    with shared as materialized (
+        select ctid as place, cardinality(keys) as size,
+            array(select key from unnest(keys) key where key not in (select unnest(the_keys))) as rest
+        from gaia.job_batch where not is_single and created_at = now() and subsystem = the_subsystem
+        for update skip locked
+    ), shortened as (
+        update gaia.job_batch set keys = rest, hash = gaia.key_hash(subsystem, rest[1]) from shared
+        where job_batch.ctid = place and cardinality(rest) between 1 and size - 1
+    )
+    delete from gaia.job_batch where ctid = any (array(select place from shared where rest = '{}'));
 end $$;

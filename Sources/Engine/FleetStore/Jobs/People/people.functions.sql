@@ -1,4 +1,4 @@
--- Who is erased, and what is left of a payload without them. erasing.functions.sql does the erasing.
+-- Who is erased, and what is left of a payload without them. screening.functions.sql applies that to jobs.
 --
 -- A job can be repeated after its payload was erased, or removed by retention. The last functions recognise such a repeat.
 
@@ -17,6 +17,14 @@ begin
             select count(*) > 0 from gaia.erased_person
             where hash in (gaia.text_hash(person), case when starts_with(person, 'user:') then gaia.text_hash(substr(person, 6)) end)));
 end $$;
+
+-- Declares which payload field of a job type has a person's id, so that an erasure finds those jobs. With `list`, the field is in each
+-- entry of that array. It applies to jobs that are written from now on.
+--   select gaia.declare_people('shop.ship.v1', 'customer', list => 'parcels');
+create or replace function gaia.declare_people(type text, member text, list text default null) returns void
+language sql as $$
+    insert into gaia.person_field values ($1, $2, $3) on conflict on constraint person_field_pkey do update set member = $2, list = $3
+$$;
 
 -- Returns the ids of the people in a payload, from the field that gaia.person_field names. Null if there are none, or the shape is wrong.
 create or replace function gaia.people_in(the_type text, payload text) returns text[]
@@ -41,6 +49,13 @@ begin
     exception when data_exception or program_limit_exceeded then
         return null;
     end;
+end $$;
+
+-- Returns ids in the form that gaia.job_people has them.
+create or replace function gaia.person_hashes(ids text[]) returns bigint[]
+language plpgsql immutable strict as $$
+begin
+    return (select array_agg(hashtextextended(person, 0)) from unnest(ids) person);
 end $$;
 
 -- Removes the entries of erased people from a payload. Returns null if the job's subject is erased, or all people in the payload are.
@@ -70,8 +85,12 @@ end $$;
 create or replace function gaia.is_erased(job gaia.job) returns boolean
 language plpgsql as $$
 begin
-    if job.erased or job.subject is null and job.people is null then
+    if job.erased or job.subject is null and job.is_plain is not false then
         return coalesce(job.erased, false);
+    elsif job.subject is null then
+        if not exists (select from gaia.job_people where key = job.key and subsystem = job.subsystem) then
+            return false;
+        end if;
     end if;
     return gaia.erased_among(gaia.people_in(job.type, job.payload) || job.subject) <> '{}';
 end $$;
