@@ -13,9 +13,9 @@ begin
     if not found then
         return false;
     end if;
-    -- A signal sent while the erased job was being stored may still have its payload. So erase the job's records again.
+    -- A signal sent while the erased job was being stored may still have its payload. So erase what is attached to the job again.
     if locked.erased then
-        perform gaia.erase_records(locked);
+        perform gaia.erase_attached(locked);
     end if;
     -- A client may have asked for the result (gaia.add_waiter) just as the job ended, and so missed it. Publish the result again.
     -- That client has not locked the job, so we attach a job that has not ended.
