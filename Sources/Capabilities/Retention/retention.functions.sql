@@ -55,17 +55,15 @@ begin
             (select subsystem, array[key], null::tid, kept_from from gaia.kept_job
             where type = the_type and kept_as = the_kept_as and kept_from >= start and kept_from < due order by kept_from)
             union all
-            select * from (
-                select subsystem, keys, ctid, created_at from gaia.job_batch
-                where type = the_type and kept_as = kinds[1] and created_at >= start and created_at < due
-                order by created_at for update skip locked) first_kind
+            (select subsystem, keys, ctid, created_at from gaia.job_batch
+            where type = the_type and kept_as = kinds[1] and created_at >= start and created_at < due order by created_at)
             union all
-            select * from (
-                select subsystem, keys, ctid, created_at from gaia.job_batch
-                where type = the_type and kept_as = kinds[2] and created_at >= start and created_at < due
-                order by created_at for update skip locked) second_kind
+            (select subsystem, keys, ctid, created_at from gaia.job_batch
+            where type = the_type and kept_as = kinds[2] and created_at >= start and created_at < due order by created_at)
+            order by 4 offset 0
         ) listed (subsystem, keys, batch, since)
-        order by since
+        where batch is null or exists (select from gaia.job_batch where ctid = batch for update skip locked)
+        offset 0
     ) entry
     -- A batch can have the key of a deleted job, and a newer job can have that key.
     left join lateral (

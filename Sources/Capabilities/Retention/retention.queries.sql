@@ -6,19 +6,18 @@
 -- Lists each combination of type and `kept_as` with the time of its oldest job. Each takes a few lookups in the indexes job_kept and
 -- job_batch_kept.
 with recursive known (type) as (
-    select least(
-        (select min(type) from gaia.kept_job where kept_from is not null), (select min(type) from gaia.job_batch where kept_as is not null))
+    select '' collate "C"
     union all
     select least(
-        (select min(type) from gaia.kept_job where kept_from is not null and type > known.type),
-        (select min(type) from gaia.job_batch where kept_as is not null and type > known.type))
+        (select type from gaia.kept_job where kept_from is not null and type > known.type order by type limit 1),
+        (select type from gaia.job_batch where kept_as is not null and type > known.type order by type limit 1))
     from known where type is not null
 )
 select type, part, start
 from known, unnest('{details,discarded,succeeded}'::text[]) part, lateral (
     select least(
-        (select min(kept_from) from gaia.kept_job where type = known.type and kept_as = part),
-        (select min((select min(created_at) from gaia.job_batch where type = known.type and kept_as = kind))
+        (select kept_from from gaia.kept_job where type = known.type and kept_as = part and kept_from is not null order by 1 limit 1),
+        (select min((select created_at from gaia.job_batch where type = known.type and kept_as = kind order by 1 limit 1))
             from unnest(gaia.batches_for(part)) kind))
     offset 0) oldest (start)
 where start is not null

@@ -62,14 +62,14 @@ for each row when (new.erased or case old.state
 execute function gaia.job_changed();
 
 -- Deletes what belongs to deleted jobs, so that the next job with the same key does not get it. Retention deletes thousands of jobs at a
--- time, so this runs once for each statement.
+-- time, so this runs once for each statement. Each `exists` saves all lookups in a table that is empty.
 create or replace function gaia.jobs_deleted() returns trigger
 language plpgsql set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan as $$
 declare
     batch pg_catalog.record;
 begin
     for batch in
-        select subsystem, array_agg(key) as keys, array_agg(key) filter (where errors <> '[]') as with_errors,
+        select subsystem, array_agg(key) as keys, array_agg(key) filter (where jsonb_array_length(errors) > 0) as with_errors,
             array_agg(key) filter (where not is_plain) as attached, array_agg(created_at) filter (where not is_plain) as times,
             array_agg(key) filter (where created_at = now()) as just_stored
         from gone group by subsystem
@@ -79,9 +79,12 @@ begin
         perform gaia.unlist_new_jobs(batch.subsystem, batch.just_stored);
         continue when batch.attached is null;
         perform gaia.unlist_jobs(batch.subsystem, batch.attached, batch.times);
-        delete from gaia.job_deadline where key = any (batch.attached) and subsystem = batch.subsystem;
-        delete from gaia.job_revision where key = any (batch.attached) and subsystem = batch.subsystem;
-        delete from gaia.job_people where key = any (batch.attached) and subsystem = batch.subsystem;
+        delete from gaia.job_deadline
+        where key = any (batch.attached) and subsystem = batch.subsystem and exists (select from gaia.job_deadline);
+        delete from gaia.job_revision
+        where key = any (batch.attached) and subsystem = batch.subsystem and exists (select from gaia.job_revision);
+        delete from gaia.job_people
+        where key = any (batch.attached) and subsystem = batch.subsystem and exists (select from gaia.job_people);
         perform gaia.detach_jobs(batch.subsystem, batch.attached);
     end loop;
     return null;
