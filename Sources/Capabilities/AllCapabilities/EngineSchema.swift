@@ -126,6 +126,7 @@ extension Schema {
             Text.resolving_functions_sql,
             Text.taking_back_functions_sql,
             Text.step_descriptions_functions_sql,
+            Text.remote_steps_functions_sql,
             Text.copied_results_functions_sql,
             Text.schedules_functions_sql,
             Text.overlap_functions_sql,

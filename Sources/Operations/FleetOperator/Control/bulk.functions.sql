@@ -9,6 +9,11 @@
 -- Counting stores the matches in gaia.bulk_job. The leader deletes each row in the transaction that acts on its job. So an action
 -- reaches only the jobs that it has counted, and each at most once. `BulkProgress` decides when the next batch starts, and its size.
 
+-- Lists the subsystems whose queues a bulk action is waiting for. The action can count only jobs that are in the ledger, so workers must
+-- first store the messages that were sent before `cutoff`.
+create or replace view gaia.unread_queue as
+select unnest(unread) as subsystem, cutoff from gaia.bulk_action where has_rows and state = 'counting';
+
 -- Applies a JSON Merge Patch (RFC 7396). `target` can be null. Its members keep their order, and new ones come last.
 create or replace function gaia.merge_patch(target json, patch json) returns text
 language plpgsql immutable as $$
@@ -44,12 +49,12 @@ $$;
 -- Returns why a bulk action must skip a job, or null: 'clean-up', 'dropped', 'unpatchable', 'no-time', 'no-step', its state, or
 -- a retry's refusal.
 -- `compensated` lists the failed jobs whose on_failure job has begun. The caller gets it from gaia.compensated, once for a whole batch.
-create or replace function gaia.bulk_objection(bulk gaia.bulk_action, job gaia.job, compensated text[]) returns text
+create or replace function gaia.bulk_objection(bulk gaia.bulk_action, job gaia.job, is_cleanup boolean, compensated text[]) returns text
 language sql stable as $$
     select case
         when bulk.verb = 'cancel' then
             case when job.finished_at is not null and not gaia.has_skipped_step(job) then job.state
-                when job.is_cleanup and not bulk.includes_cleanup then 'clean-up' end
+                when is_cleanup and not bulk.includes_cleanup then 'clean-up' end
         when bulk.verb = 'drop' then case when job.state <> 'discarded' then job.state when job.is_dropped then 'dropped' end
         when bulk.verb = 'run' then case when not gaia.can_run_now(job) then 'no-time' end
         when bulk.verb = 'wake' then case when not gaia.can_wake_now(job) then 'no-step' end
@@ -65,15 +70,15 @@ $$;
 -- - Retry and drop: we sort by the time that a job ended, or by its creation if it has a group. Clean-up jobs come last.
 -- - Run: we sort by the time at which a job is due.
 -- - Wake and take-back: we sort by creation. The first number is the stage of a take-back.
-create or replace function gaia.bulk_place(verb text, job gaia.job) returns bigint[]
+create or replace function gaia.bulk_place(verb text, job gaia.job, is_cleanup boolean, ordering gaia.job_order) returns bigint[]
 language sql stable as $$
     select case
         when verb = 'run' then array[gaia.microseconds(nullif(job.not_before, 'infinity'))]
-        when verb in ('wake', 'take-back') then array[0, gaia.microseconds(job.created_at), coalesce(job.group_position, 0)]
+        when verb in ('wake', 'take-back') then array[0, gaia.microseconds(job.created_at), coalesce(ordering.group_position, 0)]
         when verb <> 'cancel' then array[
-            job.is_cleanup::integer, gaia.microseconds(case when job.group_name is null then job.finished_at else job.created_at end),
-            coalesce(job.group_position, 0)]
-        when job.group_name is not null then coalesce(
+            is_cleanup::integer, gaia.microseconds(case when ordering.group_name is null then job.finished_at else job.created_at end),
+            coalesce(ordering.group_position, 0)]
+        when ordering.group_name is not null then coalesce(
             (select array[2, -position] from gaia.backlog where key = job.key and subsystem = job.subsystem), '{0}')
         else array[
             case when job.waits_for in ('jobs', 'step') then 1 when job.state <> 'running' then 3 else 4 end,
@@ -84,19 +89,6 @@ $$;
 create or replace function gaia.add_counts(counts jsonb, more jsonb) returns jsonb
 language sql immutable as $$
     select counts || coalesce(jsonb_object_agg(key, value::bigint + coalesce((counts ->> key)::bigint, 0)), '{}') from jsonb_each_text(more)
-$$;
-
--- Counts the other jobs that need these jobs to succeed, directly or through a chain of dependencies. `jobs` has SUBSYSTEM/KEY names.
-create or replace function gaia.count_downstream(jobs text[], at_most integer) returns bigint
-language sql stable as $$
-    with recursive reached (job) as (
-        select unnest(jobs)
-        union
-        select unnest(array(
-            select subsystem || '/' || key from gaia.open_dependency
-            where upstream_subsystem || '/' || upstream_key = reached.job and not always))
-        from reached)
-    select count(*) from (select from reached offset (select count(distinct job) from unnest(jobs) job) limit at_most) downstream
 $$;
 
 -- Adds one page of search results to an action that is counting. The page begins at `the_cursor`, and `next_cursor` is null after
@@ -116,9 +108,11 @@ begin
     compensated := array(select job from gaia.compensated(
         array(select subsystem || '/' || key from unnest(subsystems, keys) given (subsystem, key) where bulk.verb = 'retry'), '{}'));
     with matched as materialized (
-        select job.subsystem, job.key, type, state, subject, is_child, coalesce(retried_at, created_at) as since,
-            gaia.bulk_objection(bulk, job, compensated) as objection, gaia.bulk_place(bulk.verb, job) as place
-        from unnest(subsystems, keys) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
+        select job.subsystem, job.key, type, state, subject, is_child, coalesce(retried_at, job.created_at) as since,
+            gaia.bulk_objection(bulk, job, is_cleanup, compensated) as objection,
+            gaia.bulk_place(bulk.verb, job, is_cleanup, ordering) as place
+        from unnest(subsystems, keys) given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job,
+            gaia.job_family_of(job.subsystem, job.key), gaia.job_order_of(job.subsystem, job.key) ordering
     ), taken as materialized (
         select * from matched where objection is null limit jobs_max - bulk.jobs
     ), stored as (
@@ -205,6 +199,10 @@ declare
         order by place, subsystem, key limit rows_max), '{}'));
     counted record;
     stored gaia.job;
+    is_busy boolean;
+    family gaia.job_family;
+    ordering gaia.job_order;
+    its_group text;
     subsystems text[] := '{}';
     keys text[] := '{}';
     payloads text[] := '{}';
@@ -217,34 +215,38 @@ begin
     for counted in select * from gaia.bulk_job where action = bulk.id order by place, subsystem, key limit rows_max loop
         exit when cardinality(keys) = batch_size or bulk.changed + bulk.skipped = bulk.jobs;
         select * into stored from gaia.job where subsystem = counted.subsystem and key = counted.key for no key update skip locked;
+        is_busy := false;
         if not found then
             select * into stored from gaia.job where subsystem = counted.subsystem and key = counted.key;
-            if found then
-                held := held || (stored.subsystem || '/' || stored.group_name);
-                continue;
-            end if;
+            is_busy := found;
         end if;
-        continue when stored.subsystem || '/' || stored.group_name = any (held);
+        select * into family from gaia.job_family_of(counted.subsystem, counted.key) where not stored.is_plain;
+        select * into ordering from gaia.job_order_of(counted.subsystem, counted.key) where not stored.is_plain;
+        its_group := ordering.subsystem || '/' || ordering.group_name;
+        if is_busy then
+            held := held || its_group;
+        end if;
+        continue when is_busy or its_group = any (held);
         -- A retry takes one tick of such a schedule at a time, and waits while another one runs.
-        schedule := case when bulk.verb = 'retry' and stored.finished_at is not null then gaia.exclusive_schedule(stored.run) end;
+        schedule := case when bulk.verb = 'retry' and stored.finished_at is not null then gaia.exclusive_schedule(family.run) end;
         if schedule is not null then
-            perform gaia.hold_schedules(array[stored.run]) where not ticks ? schedule;
-            if coalesce(ticks ->> schedule <> stored.run, gaia.overlapping_job(stored.run) is not null) then
-                held := held || (stored.subsystem || '/' || stored.group_name);
+            perform gaia.hold_schedules(array[family.run]) where not ticks ? schedule;
+            if coalesce(ticks ->> schedule <> family.run, gaia.overlapping_job(family.run) is not null) then
+                held := held || its_group;
                 continue;
             end if;
-            ticks := ticks || jsonb_build_object(schedule, stored.run);
+            ticks := ticks || jsonb_build_object(schedule, family.run);
         end if;
         -- An operator may have published a dead letter again since the count. Its job was sent before the action all the same.
         if not counted.is_dead_letter and coalesce(stored.retried_at, stored.created_at) is distinct from counted.since
             -- The operator has confirmed the end of the wait that we counted, and not of a later sleep or retry.
-            or bulk.verb = 'run' and gaia.bulk_place(bulk.verb, stored) <> counted.place
-            or gaia.bulk_objection(bulk, stored, compensated) is not null then
+            or bulk.verb = 'run' and gaia.bulk_place(bulk.verb, stored, family.is_cleanup, ordering) <> counted.place
+            or gaia.bulk_objection(bulk, stored, family.is_cleanup, compensated) is not null then
             bulk.skipped := bulk.skipped + 1;
         else
             if bulk.verb = 'cancel' and not (case when counted.follows_caller then gaia.cancel_with_caller(stored, bulk.reason)
                 else gaia.bulk_cancel(bulk, counted.subsystem, counted.key) end) then
-                held := held || (stored.subsystem || '/' || stored.group_name);
+                held := held || its_group;
                 continue;
             elsif bulk.verb = 'drop' then
                 perform gaia.drop_jobs(array[stored.subsystem], array[stored.key]);

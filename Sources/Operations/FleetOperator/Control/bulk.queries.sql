@@ -127,9 +127,9 @@ select gaia.bulk_count(@id, @cursor, @next_cursor, @subsystems, @keys);
 -- Reads the jobs of a wave, which are given as SUBSYSTEM/KEY. A job that is no longer in the ledger has no row.
 select name, job.state, now() as now, job.retried_at, wait is not null as is_waiting,
     case when wait = 'sleeping' then job.not_before end as sleeps_until,
-    case when job.state = 'queued' and job.group_name is not null then gaia.progress_of(job.subsystem, job.key) end
+    case when job.state = 'queued' and group_name is not null then gaia.progress_of(job.subsystem, job.key) end
         is not distinct from 'stopped' as is_group_blocked
-from unnest(@wave::text[]) with ordinality member (name, number), gaia.job_named(name) job,
+from unnest(@wave::text[]) with ordinality member (name, number), gaia.job_named(name) job, gaia.job_order_of(job.subsystem, job.key),
     lateral (select case when job.state = 'scheduled' then gaia.wait_of(job.subsystem, job.key, job.waits_for) end offset 0) waiting (wait)
 order by number;
 

@@ -14,15 +14,17 @@ language plpgsql set enable_seqscan = off set jit = off as $$
 begin
     update gaia.bulk_job counted set follows_caller = true
     where action = bulk.id and is_child and exists (
-        select from gaia.calls_of(counted.subsystem, counted.key) step
-        where step.state in ('waiting', 'again') and gaia.is_in_bulk(bulk.id, step.subsystem, step.key));
+        select from gaia.open_callers(counted.subsystem, counted.key) caller
+        where gaia.is_in_bulk(bulk.id, caller.subsystem, caller.key));
     with shared as materialized (
         select distinct member.subsystem, member.key
-        from gaia.bulk_job counted, gaia.job_by_key(counted.subsystem, counted.key) child, gaia.family_of(child) member
+        from gaia.bulk_job counted, gaia.job_by_key(counted.subsystem, counted.key) child,
+            gaia.job_family_of(counted.subsystem, counted.key) family, gaia.family_of(child) member
         where counted.action = bulk.id and counted.is_child and exists (
             select from gaia.jobs_that_need(child.subsystem, child.key) needer
             where not gaia.is_in_bulk(bulk.id, needer.subsystem, needer.key) and (counted.follows_caller
-                or bulk.filter ->> 'run' <> '' and not child.has_own_run and needer.run is distinct from child.run))
+                or bulk.filter ->> 'run' <> '' and not family.has_own_run
+                    and family.run is distinct from (select run from gaia.job_family_of(needer.subsystem, needer.key))))
     ), spared as (
         delete from gaia.bulk_job
         where key = any (array(select key from shared)) and action = bulk.id and (subsystem, key) in (select * from shared)

@@ -8,17 +8,6 @@
 --   2 ended     We retry it, unless its group has a job that is still stopping.
 --   3 refused   The retry was refused, perhaps only because another job was not back yet. We try once more, when all others are.
 
--- Whether a job, or a child that was stopped with it, has begun to undo a step.
-create or replace function gaia.has_undone(job gaia.job) returns boolean
-language plpgsql stable as $$
-begin
-    return job.steps > 0 and exists (
-        select from gaia.steps_of(job.subsystem, job.key) step
-        where starts_with(step.name, 'undo:') and step.state <> 'again' or step.state <> 'succeeded' and exists (
-            select from gaia.job_by_key(step.child_subsystem, step.child_key) child
-            where (child.parent_subsystem, child.parent_key) = (job.subsystem, job.key) and gaia.has_undone(child)));
-end $$;
-
 -- Returns why a job must stay as the cancel has left it, or null: 'decided' (somebody else has cancelled it too), 'undone', the state in
 -- which it has ended after all, or a retry's refusal. We check the refusals that depend on other jobs only when we retry it.
 create or replace function gaia.take_back_objection(bulk gaia.bulk_action, job gaia.job) returns text
@@ -50,7 +39,8 @@ begin
     -- The decision stands, so that no retry of a run or a filter runs the job.
     insert into gaia.cancellation (subsystem, key, reason, ended_job, bulk_action)
     select subsystem, key, 'cancelled by an operator', true, bulk.takes_back
-    from gaia.job_by_key(counted.subsystem, counted.key) where state = 'cancelled' or ends_as is not null
+    from gaia.job_by_key(counted.subsystem, counted.key), gaia.step_summary(counted.subsystem, counted.key)
+    where state = 'cancelled' or ends_as is not null
     on conflict on constraint cancellation_pkey do update set is_decision = true;
 end $$;
 
@@ -82,10 +72,10 @@ begin
     if objection is not null then
         bulk := gaia.take_back_done(bulk, counted, objection);
         return;
-    elsif locked.finished_at is null and locked.ends_as is null then
+    elsif locked.finished_at is null and (select ends_as is null from gaia.step_summary(locked.subsystem, locked.key)) then
         delete from gaia.cancellation where subsystem = counted.subsystem and key = counted.key;
         -- A caller that stops this job has relied on that request. It must ask again, or it would wait for a job that goes on.
-        perform gaia.wake_later(subsystem, key) from gaia.calls_of(counted.subsystem, counted.key) where is_stopping;
+        perform gaia.wake_stopping_callers(counted.subsystem, counted.key);
     else
         update gaia.cancellation set is_decision = false where subsystem = counted.subsystem and key = counted.key;
     end if;
@@ -95,7 +85,8 @@ end $$;
 -- Whether a job of a take-back may still end as cancelled, because it winds down, or the attempt that was asked to stop still runs.
 create or replace function gaia.is_stopping(job gaia.job, lifted_at timestamptz) returns boolean
 language sql stable as $$
-    select job.finished_at is null and (job.ends_as is not null or job.state = 'running' and job.claimed_at <= lifted_at)
+    select job.finished_at is null and (job.state = 'running' and job.claimed_at <= lifted_at
+        or (select ends_as is not null from gaia.step_summary(job.subsystem, job.key)))
 $$;
 
 -- Ends a job that was to wind down without its undos, and so the children that wind down with it. Returns them as SUBSYSTEM/KEY, each
@@ -108,24 +99,16 @@ declare
     ended text[] := array[the_subsystem || '/' || the_key];
 begin
     select * into locked from gaia.job
-    where subsystem = the_subsystem and key = the_key and ends_as = 'cancelled' and finished_at is null and state <> 'running'
-      -- A repeatable undo has no row until it ends. So a replay that was interrupted may have refunded, and left no trace.
-      and claimed_at <= (ending_error ->> 'at')::timestamptz
-    for no key update skip locked;
-    if not found or gaia.take_back_objection(bulk, locked) is not null then
+    where subsystem = the_subsystem and key = the_key and finished_at is null and state <> 'running' for no key update skip locked;
+    if not found or not gaia.can_spare_undos(locked) or gaia.take_back_objection(bulk, locked) is not null then
         raise sqlstate 'TB001';
     end if;
-    -- The end withdraws the calls that the leader has not withdrawn yet, so each open call is stopping afterwards.
-    perform gaia.store_end(locked.subsystem, locked.key, 'cancelled', locked.ending_error, publishes => false);
-    for child in
-        select step.child_subsystem as subsystem, step.child_key as key, bool_and(step.member_of is not null) as has_lost
-        from gaia.steps_of(locked.subsystem, locked.key) step where step.is_stopping group by 1, 2 order by 1, 2
-    loop
+    for child in select * from gaia.cancel_without_undos(locked) loop
         continue when not gaia.is_unfinished(child.subsystem, child.key);
         if child.has_lost then
             -- Another branch was chosen, so this child must stop even if its caller goes on.
             raise sqlstate 'TB001';
-        elsif exists (select from gaia.job_by_key(child.subsystem, child.key) where ends_as = 'cancelled') then
+        elsif (select ends_as = 'cancelled' from gaia.step_summary(child.subsystem, child.key)) then
             ended := ended || gaia.end_without_undos(bulk, child.subsystem, child.key);
         elsif exists (select from gaia.cancellation_by_key(child.subsystem, child.key)) then
             -- Its worker may have seen the request, so we wait until its attempt has ended.
@@ -215,8 +198,8 @@ begin
         return;
     end if;
     for counted in
-        select entry.* from gaia.bulk_job entry, gaia.job_by_key(entry.subsystem, entry.key) job
-        where action = bulk.id and place >= '{1}' and place < '{2}' and job.ends_as = 'cancelled' and job.state <> 'running'
+        select entry.* from gaia.bulk_job entry, gaia.job_by_key(entry.subsystem, entry.key) job, gaia.step_summary(job.subsystem, job.key)
+        where action = bulk.id and place >= '{1}' and place < '{2}' and ends_as = 'cancelled' and job.state <> 'running'
         order by place limit batch_size
     loop
         perform gaia.take_back_ending(bulk, counted);
@@ -229,13 +212,13 @@ begin
         bulk := gaia.take_back_move(bulk, counted, 2);
     end loop;
     held := array(
-        select distinct job.subsystem || '/' || job.group_name from gaia.bulk_job entry, gaia.job_by_key(entry.subsystem, entry.key) job
-        where action = bulk.id and place >= '{1}' and place < '{2}' and job.group_name is not null);
+        select distinct entry.subsystem || '/' || group_name from gaia.bulk_job entry, gaia.job_order_of(entry.subsystem, entry.key)
+        where action = bulk.id and place >= '{1}' and place < '{2}' and group_name is not null);
     batch := array(
         select entry from gaia.bulk_job entry
         where action = bulk.id and place >= '{2}'
           and (place < '{3}' or not exists (select from gaia.bulk_job where action = bulk.id and place < '{3}'))
-          and not exists (select from gaia.job_by_key(entry.subsystem, entry.key) where subsystem || '/' || group_name = any (held))
+          and not exists (select from gaia.job_order_of(entry.subsystem, entry.key) where subsystem || '/' || group_name = any (held))
         order by place, subsystem, key limit batch_size);
     if batch <> '{}' then
         bulk := gaia.take_back_jobs(bulk, batch);

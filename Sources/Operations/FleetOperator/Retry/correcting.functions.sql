@@ -12,40 +12,35 @@ language sql stable as $$
         select upstream_subsystem, upstream_key from gaia.dependencies_of(cleanup.subsystem, cleanup.key)
         where always and plan_token is null and not exists (
             select from gaia.dependencies_of(cleanup.subsystem, cleanup.key) hold
-            where not hold.always and hold.plan_token > coalesce(parent.waited_token, 0))
+            where not hold.always
+              and hold.plan_token > (select coalesce(waited_token, 0) from gaia.step_summary(parent.subsystem, parent.key)))
         union
         select upstream_subsystem, upstream_key from earlier, gaia.dependencies_of(earlier.subsystem, earlier.key) where plan_token is null
     )
     select exists (select from earlier, gaia.job_by_key(earlier.subsystem, earlier.key) job where not gaia.has_never_run(job))
 $$;
 
--- Returns a step that has enqueued `child`, has succeeded, and does not run again, or null. It can be a step around the one that has
--- enqueued the child. `reopened` names the steps that the retry runs again.
-create or replace function gaia.keeping_step(child gaia.job, reopened text[]) returns text
-language sql stable as $$
-    select kept.name
-    from unnest(child.planned_in) given (name), gaia.step_by_name(child.parent_subsystem, child.parent_key, given.name) step,
-        lateral (select step.* union all select * from gaia.enclosing_steps(step)) kept
-    where gaia.is_done(kept) and kept.name <> all (reopened)
-    order by kept.number limit 1
-$$;
-
 -- Returns what a correction of `parent` does with one of its children: 'withdraw', 'hold', 'keep' (with its step), or null for nothing.
 -- We hold a clean-up job that has work to do, until the new attempt has enqueued the rest of what it must wait for.
 create or replace function gaia.fate_of_child(child gaia.job, parent gaia.job, reopened text[]) returns text
 language plpgsql stable as $$
+declare
+    family gaia.job_family;
+    ordering gaia.job_order;
 begin
+    select * into family from gaia.job_family_of(child.subsystem, child.key);
+    select * into ordering from gaia.job_order_of(child.subsystem, child.key);
     return case
-        when not child.is_planned or not gaia.has_never_run(child) or child.state = 'succeeded' or child.replaced_by is not null
+        when not family.is_planned or not gaia.has_never_run(child) or child.state = 'succeeded' or ordering.replaced_by is not null
             or gaia.why_ended(child.state, child.errors) in ('withdrawn', 'erased') or gaia.is_given_up(child) then null
         -- Other jobs rely on it: one has called it, or it runs in place of their debounced jobs.
-        when child.is_called and exists (
-            select from gaia.calls_of(child.subsystem, child.key) step
-            where step.state = 'waiting' and gaia.is_unfinished(step.subsystem, step.key)) then null
-        when child.debounce is not null
+        when family.is_called and exists (
+            select from gaia.open_callers(child.subsystem, child.key) caller
+            where caller.is_waiting and gaia.is_unfinished(caller.subsystem, caller.key)) then null
+        when ordering.debounce is not null
             and exists (select from gaia.backlog where subsystem = child.subsystem and replaced_by = child.key offset 0) then null
-        when child.is_cleanup and child.finished_at is null and gaia.has_work_to_clean(child, parent) then 'hold'
-        when child.planned_in is not null and gaia.keeping_step(child, reopened) is not null then 'keep'
+        when family.is_cleanup and child.finished_at is null and gaia.has_work_to_clean(child, parent) then 'hold'
+        when family.planned_in is not null and gaia.keeping_step(child, reopened) is not null then 'keep'
         else 'withdraw' end;
 end $$;
 
@@ -53,7 +48,7 @@ end $$;
 create or replace function gaia.withdraw_children(parent gaia.job, repeat text[]) returns void
 language plpgsql set enable_seqscan = off set jit = off as $$
 declare
-    reopened constant pg_catalog.text[] := array(select name from gaia.steps_to_reopen(parent, repeat));
+    reopened constant pg_catalog.text[] := gaia.names_to_reopen(parent, repeat);
     child gaia.job;
     fate pg_catalog.text;
 begin
@@ -68,7 +63,7 @@ begin
             on conflict on constraint dependency_pkey do update
             set state = 'waiting', progress = 'busy', always = true,
                 plan_token = case when dependency.plan_token is not null then excluded.plan_token end;
-            perform gaia.hold_back(child.subsystem, child.key);
+            perform gaia.attach(array[parent.subsystem], array[parent.key]), gaia.hold_back(child.subsystem, child.key);
         elsif fate = 'withdraw' then
             -- The child no longer waits for its parent. A follow-up job, which the parent has named in `before`, no longer waits for it.
             delete from gaia.dependency

@@ -22,20 +22,21 @@ $$;
 -- Lists the jobs that a lifted request has cancelled, or is still stopping, and that its retry has not judged yet.
 create or replace function gaia.missed_by_retry(request gaia.run_cancellation) returns setof gaia.job
 language sql stable as $$
-    select job.* from gaia.jobs_of_run(request.run) job
+    select job.*
+    from (select * from gaia.job_family where run = request.run offset 0) family, gaia.job_by_key(family.subsystem, family.key) job
     where (job.finished_at is null or job.state = 'cancelled' and (gaia.last_error(job.errors)).code = 'cancelled')
       and coalesce(job.retried_at, '-infinity') < request.lifted_at
       and gaia.key_hash(job.subsystem, job.key) not in (select unnest(request.left_alone))
       -- A job can end long after it was cancelled, if it had to stop or wind down.
       and request.lift_seen_at >= least(
         (select requested_at from gaia.cancellation_by_key(job.subsystem, job.key)),
-        (case when job.ends_as = 'cancelled' then job.ending_error when job.state = 'cancelled' then job.errors -> -1 end ->> 'at')
-            ::timestamptz)
+        case when (select ends_as = 'cancelled' from gaia.step_summary(job.subsystem, job.key)) then gaia.end_decided_at(job)
+            when job.state = 'cancelled' then (gaia.last_error(job.errors)).at::timestamptz end)
       and not exists (select from gaia.cancellation_by_key(job.subsystem, job.key) where is_decision)
       -- A job that fails for good stops its children. They run again only with that job.
-      and not (job.is_child and exists (
-        select from gaia.job_by_key(job.parent_subsystem, job.parent_key) caller where caller.state <> 'succeeded'
-          and (caller.finished_at is not null and caller.state <> 'cancelled' or caller.ends_as <> 'cancelled')))
+      and not (family.is_child and exists (
+        select from gaia.job_by_key(family.parent_subsystem, family.parent_key) caller, gaia.step_summary(caller.subsystem, caller.key)
+        where caller.state <> 'succeeded' and (caller.finished_at is not null and caller.state <> 'cancelled' or ends_as <> 'cancelled')))
 $$;
 
 -- Retries the jobs that the retry of a run has missed. The caller must lock `request` first. A claim that saw the cancellation can commit
@@ -56,11 +57,12 @@ begin
         retried := gaia.run_again(missed.subsystems, missed.keys, false, '{}', 'run again with its run');
         perform gaia.note_left_alone(request.run, missed.subsystems, missed.keys);
         -- A job that has not started may have an `always` dependency on these jobs, and must wait for them.
-        perform gaia.wait_again(array_agg(subsystem), array_agg(key)) from (
-            select subsystem, key from gaia.job
-            where retried > 0 and run = request.run and finished_at is null and not gaia.has_begun(job)
+        perform gaia.wait_again(array_agg(listed.subsystem), array_agg(listed.key))
+        from (select subsystem, key from gaia.job_family where retried > 0 and run = request.run order by subsystem, key) listed, lateral (
+            select from gaia.job
+            where subsystem = listed.subsystem and key = listed.key and finished_at is null and not gaia.has_begun(job)
               and waits_for is distinct from 'jobs' and exists (select from gaia.dependencies_of(job.subsystem, job.key) where always)
-            order by subsystem, key for no key update) released;
+            for no key update) released;
     end if;
     if missed.stopping = 0 and request.lift_seen_at < now() - interval '10 minutes' then
         delete from gaia.run_cancellation where hash = request.hash;

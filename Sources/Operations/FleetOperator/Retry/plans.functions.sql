@@ -3,51 +3,21 @@
 -- For example, this returns a line for the job, one for each of its steps, and one for each job that was cancelled because of it:
 --   select * from gaia.retry_plan('shop', 'order-17', repeat => '{label}');
 
--- Returns the lines of a retry's preview for the steps of one job. It includes the children that the job would call again.
-create or replace function gaia.step_lines(stored gaia.job, repeat text[]) returns setof gaia.retry_line
-language plpgsql stable as $$
-declare
-    step gaia.step;
-    line gaia.retry_line;
-    child gaia.job;
-    reopened constant text[] := array(select name from gaia.steps_to_reopen(stored, repeat) where stored.steps > 0);
-begin
-    for step in select * from gaia.steps_of(stored.subsystem, stored.key) where stored.steps > 0 order by number loop
-        -- If the job winds down, a retry only runs its undos. Otherwise it runs none. Groups are no work of their own.
-        continue when step.name <> all (repeat) and (step.kind in ('all', 'first') or step.state = 'skipped' or case
-            when starts_with(step.name, 'undo:') then stored.ends_as is null
-            when stored.ends_as is not null then not gaia.is_done(step)
-            else step.state = 'withdrawn' and step.name <> all (reopened) end);
-        select * into child from gaia.job where subsystem = step.child_subsystem and key = step.child_key;
-        line.job := stored.subsystem || '/' || stored.key;
-        line.step := step.name;
-        line.action := case
-            when step.name = any (repeat) then 'repeat'
-            when step.state in ('failed', 'timed-out') and step.name <> all (reopened) then 'leave'
-            when gaia.is_done(step) then case when step.name = any (reopened) then 'run' else 'keep' end
-            when child.state = 'succeeded' and step.began > 0 then 'keep' else 'run' end;
-        line.reason := case line.action
-            when 'repeat' then step.state when 'leave' then 'caught' when 'run' then case when gaia.is_done(step) then 'undone' end end;
-        return next line;
-        if line.action in ('run', 'repeat') and child.state in ('discarded', 'cancelled') and not gaia.is_done(step) then
-            return next (child.subsystem || '/' || child.key, null, 'run', null, null)::gaia.retry_line;
-            return query select * from gaia.step_lines(child, '{}');
-        end if;
-    end loop;
-end $$;
-
 -- Previews what gaia.retry would do, and changes nothing. The first row is about the job itself.
 create or replace function gaia.retry_plan(the_subsystem text, the_key text, the_payload text default null, repeat text[] default '{}')
 returns setof gaia.retry_line
 language plpgsql stable as $$
 declare
     stored gaia.job;
+    family gaia.job_family;
+    is_ending constant boolean := (select ends_as is not null from gaia.step_summary(the_subsystem, the_key));
     judged record;
     line gaia.retry_line;
     withdrawn text[] := '{}';
     reopened text[];
 begin
     select * into stored from gaia.job where subsystem = the_subsystem and key = the_key;
+    select * into family from gaia.job_family_of(the_subsystem, the_key);
     repeat := coalesce(repeat, '{}');
     perform gaia.check_retry(stored, the_payload, repeat);
     for judged in
@@ -55,14 +25,14 @@ begin
         from gaia.judge_retry(array[the_subsystem], array[the_key], true, repeat, null) order by is_named desc, subsystem, key
     loop
         if judged.is_named and judged.reason is null and not gaia.is_same_json(coalesce(the_payload, stored.payload), stored.payload) then
-            reopened := array(select name from gaia.steps_to_reopen(stored, repeat));
+            reopened := gaia.names_to_reopen(stored, repeat);
             withdrawn := array(
                 select subsystem || '/' || key from gaia.children_of(stored) child
                 where gaia.fate_of_child(child, stored, reopened) = 'withdraw' order by subsystem, key);
         end if;
         continue when judged.job = any (withdrawn);
-        if judged.is_named and judged.reason is null and gaia.overlapping_job(stored.run) is not null then
-            return next (judged.job, null, 'leave', 'overlap', gaia.overlapping_job(stored.run))::gaia.retry_line;
+        if judged.is_named and judged.reason is null and gaia.overlapping_job(family.run) is not null then
+            return next (judged.job, null, 'leave', 'overlap', gaia.overlapping_job(family.run))::gaia.retry_line;
             return;
         end if;
         line := (judged.job, null, case when judged.reason is null then 'run' else 'leave' end, judged.reason, judged.other);
@@ -70,20 +40,20 @@ begin
             -- The operator named this job, so we retry it even if a bulk retry would skip it. `reason` then says what the objection is.
             -- If work could be done twice, the action is 'repeat', and the operator must confirm it.
             line.reason := case
-                when stored.ends_as is not null or gaia.has_skipped_step(stored) then null
+                when is_ending or gaia.has_skipped_step(stored) then null
                 when stored.state = 'indeterminate' then stored.state
                 when gaia.may_have_run(stored) then 'may-have-run'
-                when stored.is_child and not gaia.is_wanted(stored, true) then 'caught' end;
-            line.other := case when line.reason = 'caught' then stored.parent_subsystem || '/' || stored.parent_key end;
-            if line.reason is null and stored.ends_as is null then
+                when family.is_child and not gaia.is_wanted(stored, true) then 'caught' end;
+            line.other := case when line.reason = 'caught' then family.parent_subsystem || '/' || family.parent_key end;
+            if line.reason is null and not is_ending then
                 select 'compensated', other into line.reason, line.other from gaia.compensated(array[line.job], '{}') where job = line.job;
             end if;
             if line.reason is null then
-                select 'undecodable-signal', name into line.reason, line.other
-                from gaia.undecodable_signal(stored) where name <> all (repeat);
+                select 'undecodable-signal', undecodable_signal into line.reason, line.other
+                from gaia.steps_in_the_way(stored) where undecodable_signal is not null and undecodable_signal <> all (repeat);
             end if;
             line.action := case when line.reason is null then 'run' else 'repeat' end;
-            if stored.ends_as is not null then
+            if is_ending then
                 line.reason := 'undoing';
             elsif line.reason is null then
                 select * into line.reason, line.other from gaia.retry_objection(stored, false)
@@ -92,7 +62,7 @@ begin
         end if;
         return next line;
         if judged.is_named and judged.reason is null then
-            return query select * from gaia.step_lines(stored, repeat);
+            return query select *, null::text from gaia.step_lines(stored, repeat);
         end if;
     end loop;
     return query select unnest(withdrawn), null::text, 'leave', 'old-payload', null::text;
@@ -121,14 +91,17 @@ begin
         coalesce(reason, case
             when not is_repeated then null
             when gaia.is_not_needed((stored).state, (stored).errors) then 'not-needed'
-            when (stored).is_cleanup and gaia.has_begun(stored) then 'clean-up' else (stored).state end), other
+            when gaia.has_begun(stored) and (select is_cleanup from gaia.job_family_of((stored).subsystem, (stored).key)) then 'clean-up'
+            else (stored).state end), other
     from judged
     union
-    select line.* from judged, gaia.step_lines(stored, '{}') line
-    where judged.reason is null and not is_repeated and (stored).steps > 0 and line.step is not null and line.action in ('keep', 'leave')
+    select line.*, null from judged, gaia.step_lines(stored, '{}') line
+    where judged.reason is null and not is_repeated and not (stored).is_plain and line.step is not null
+      and line.action in ('keep', 'leave')
     union
-    select subsystem || '/' || key, null, 'keep', case when is_cleanup and not is_child then 'clean-up' end, null
-    from gaia.job where run = the_run and state = 'succeeded' and subsystem || '/' || key <> all (repeat)
+    select job.subsystem || '/' || job.key, null, 'keep', case when is_cleanup and not is_child then 'clean-up' end, null
+    from (select * from gaia.job_family where run = the_run offset 0) family, gaia.job_by_key(family.subsystem, family.key) job
+    where state = 'succeeded' and job.subsystem || '/' || job.key <> all (repeat)
     union
     select subsystem || '/' || key, null, 'leave', 'dead-lettered', null from gaia.dead_letters_of_run(the_run) where dropped_at is null;
 end $$;

@@ -1,4 +1,4 @@
--- How operators retry a job. The rules are in retry.functions.sql.
+-- How operators retry a job. The rules are in judging.functions.sql and retry.functions.sql.
 
 -- name: retry :one
 -- null: @payload, @token
@@ -14,9 +14,7 @@ select case when @token::int8 <> (gaia.job_to_decide(@subsystem, @key)).token th
 select action, reason, step is not null as is_step, count(*) as count, min(other) as other,
     (array_agg(
         case when job = @subsystem::text || '/' || @key::text then coalesce(step, job) else concat_ws(' of ', step, job) end
-        order by job <> @subsystem::text || '/' || @key::text, job, case when step is not null then (
-            select number from gaia.step stored
-            where subsystem = split_part(job, '/', 1) and key = substr(job, strpos(job, '/') + 1) and name = line.step) end
+        order by job <> @subsystem::text || '/' || @key::text, job, gaia.step_number(job, step)
     ))[1:3] as examples
 from (
     select * from gaia.retry_plan(@subsystem::text, @key::text, @payload::text, @repeated::text[]) where @run::text is null
@@ -30,16 +28,15 @@ order by array_position(array['repeat', 'run', 'keep', 'leave'], action), 3, 2;
 -- returns: StoppedJob
 -- null: objection, other, code, step, undecodable_signal, overlapping_job
 -- Returns what we need to advise an operator about a job that ended without success: what prevents a retry, and its unfinished steps.
-select state = 'indeterminate' as is_indeterminate, objection.reason as objection, objection.other,
-    array(select name from gaia.steps_of(job.subsystem, job.key) step where step.state = 'started' order by number) as started_steps,
+select state = 'indeterminate' as is_indeterminate, objection.reason as objection, objection.other, in_the_way.started_steps,
     error.code, error.step, ends_as is not null as is_winding_down,
     exists (select from gaia.cancellation_by_key(job.subsystem, job.key)) as is_cancel_requested,
     state = 'discarded' and not is_dropped and gaia.needs_undo(job) as undoes_if_given_up,
-    array(select later.name from gaia.step_by_name(job.subsystem, job.key, objection.other) failed, gaia.followers(failed) later
-        where objection.reason = 'handled' order by later.began limit 1000) as later_steps,
-    (select name from gaia.undecodable_signal(job)) as undecodable_signal, gaia.overlapping_job(run) as overlapping_job
-from gaia.job, gaia.retry_objection(job, false) objection, gaia.last_error(job.errors) error
-where subsystem = @subsystem and key = @key and state in ('discarded', 'cancelled', 'indeterminate');
+    gaia.steps_after(job, case objection.reason when 'handled' then objection.other end) as later_steps,
+    in_the_way.undecodable_signal, gaia.overlapping_job(family.run) as overlapping_job
+from gaia.job_by_key(@subsystem, @key) job, gaia.retry_objection(job, false) objection, gaia.last_error(job.errors) error,
+    gaia.job_family_of(job.subsystem, job.key) family, gaia.step_summary(job.subsystem, job.key), gaia.steps_in_the_way(job) in_the_way
+where state in ('discarded', 'cancelled', 'indeterminate');
 
 -- name: runBusyJob :one
 -- null: job

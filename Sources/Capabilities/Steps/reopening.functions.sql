@@ -1,16 +1,8 @@
 -- What a retry does with the steps of a job: which of them run again, and which get new idempotency keys. See rules 1 and 2 of
 -- docs/guarantees.md.
 
--- Returns the steps of one job that an operator has asked to repeat. The other arguments are those of gaia.run_again: `repeat` names either
--- steps of the first job, or whole jobs.
-create or replace function gaia.steps_to_repeat(job gaia.job, subsystems text[], keys text[], is_named boolean, repeat text[])
-returns text[]
-language sql stable as $$
-    select case
-        when not is_named and job.subsystem || '/' || job.key = any (repeat) then
-            array(select name from gaia.steps_of(job.subsystem, job.key))
-        when (job.subsystem, job.key) = (subsystems[1], keys[1]) then repeat else '{}' end
-$$;
+create or replace function gaia.step_names(job gaia.job) returns text[]
+language sql stable as $$ select array(select name from gaia.steps_of(job.subsystem, job.key)) $$;
 
 -- Lists the steps that a retry of a job runs again. `repeat` lists those that the operator has named.
 create or replace function gaia.steps_to_reopen(job gaia.job, repeat text[]) returns setof gaia.step
@@ -18,9 +10,10 @@ language sql stable as $$
     with steps as materialized (
         select step, step.name in (select unnest(repeat)) or case
             -- The job goes on winding down, so only its undos run.
-            when job.ends_as is not null then starts_with(step.name, 'undo:') and step.state in ('failed', 'retrying', 'withdrawn')
+            when (select ending is not null from gaia.job_steps_of(job.subsystem, job.key)) then
+                starts_with(step.name, 'undo:') and step.state in ('failed', 'retrying', 'withdrawn')
             -- Its open waits must stay guarded, so that the job stops again if its code has not changed.
-            when gaia.has_skipped_step(job) and (gaia.last_error(job.errors)).code = 'step.skipped' then false
+            when (gaia.last_error(job.errors)).code = 'step.skipped' and (select gaia.has_skipped_step(job)) then false
             when starts_with(step.name, 'undo:') then step.state <> 'started'
             when step.kind = 'all' or step.state in ('failed', 'timed-out') then not gaia.is_followed(step)
             when step.state = 'withdrawn' then step.member_of is null
@@ -39,6 +32,9 @@ language sql stable as $$
         or (step).state = 'withdrawn' and (step).member_of in (select name from groups)
 $$;
 
+create or replace function gaia.names_to_reopen(job gaia.job, repeat text[]) returns text[]
+language sql stable as $$ select array(select name from gaia.steps_to_reopen(job, repeat)) $$;
+
 -- Whether a step that runs again gets a new idempotency key. If we do not know what came of its request, it keeps its key, so that the
 -- service recognises the repeat. A call whose child has not succeeded keeps its child.
 -- - is_repeated: the operator has named the step.
@@ -54,7 +50,15 @@ language sql stable as $$
         else is_repeated and not gaia.is_uncertain(step) end
 $$;
 
--- Prepares the steps of a locked job for a retry: see gaia.steps_to_reopen.
+-- Gives these steps of a locked job new idempotency keys.
+create or replace function gaia.revise_steps(locked gaia.job, names text[]) returns void
+language sql as $$
+    insert into gaia.job_revision as earlier (subsystem, key, revisions)
+    values (locked.subsystem, locked.key, gaia.with_revision(null, names))
+    on conflict (key, subsystem) do update set revisions = gaia.with_revision(earlier.revisions, names)
+$$;
+
+-- Lets the gaia.steps_to_reopen of a locked job run again.
 create or replace function gaia.reopen_steps(locked gaia.job, repeat text[], is_corrected boolean) returns void
 language plpgsql as $$
 declare
@@ -84,7 +88,26 @@ begin
     update gaia.step set until = null, can_resume = kind = 'all'
     where chosen.repeated is not null and key = locked.key and subsystem = locked.subsystem
       and (kind = 'all' or name in (select unnest(chosen.repeated)));
-    update gaia.job set revisions = gaia.with_revision(revisions, chosen.revised)
-    where subsystem = locked.subsystem and key = locked.key and chosen.revised is not null;
+    perform gaia.revise_steps(locked, chosen.revised) where chosen.revised is not null;
     perform gaia.reopen_rows(locked, chosen.names);
+end $$;
+
+-- Prepares the steps of a locked job for a retry. Call it before gaia.restart_jobs.
+-- - repeat: the steps that the operator has named. is_corrected: the job gets a new payload.
+create or replace function gaia.restart_steps(locked gaia.job, repeat text[], is_corrected boolean) returns void
+language plpgsql as $$
+declare
+    summary gaia.job_steps;
+begin
+    select * into summary from gaia.job_steps_of(locked.subsystem, locked.key);
+    -- A failover or a restore may have lost records of this job's steps, so the job stopped at a step that may have run. By retrying,
+    -- the operator says that the step did not run. Then no later step ran either, and we can trust the records again.
+    -- A job that winds down may have stopped for another reason, and then the operator has not looked for lost steps yet.
+    if summary.steps_doubted and locked.state = 'indeterminate' and not gaia.has_skipped_step(locked)
+        and (summary.ending is null or summary.steps_started > 0 or (gaia.last_error(locked.errors)).code = 'undo.lost') then
+        update gaia.job_steps set steps_doubted = false, undos_doubted = false where key = locked.key and subsystem = locked.subsystem;
+    end if;
+    if summary.steps > 0 then
+        perform gaia.reopen_steps(locked, repeat, is_corrected);
+    end if;
 end $$;
