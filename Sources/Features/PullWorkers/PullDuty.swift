@@ -6,7 +6,7 @@ import FleetStore
 import FleetWorker
 import Logging
 
-/// Ends the claims of pull workers that report no progress, finds results that were not published, and deletes old receipts.
+/// Ends the claims of pull workers that report no progress, releases what ended claims still hold, and deletes old receipts.
 actor PullDuty {
     private let store: FleetStore
     private let publisher: AMQPPublisher
@@ -27,9 +27,7 @@ actor PullDuty {
     func round(term: Int64) async throws -> Duration {
         try await expireClaims(term: term)
         try await store.releaseEndedHolds()
-        let isTidyDue = tidyAt <= .now
-        try await store.recoverPublications(looksEverywhere: isTidyDue, term: term)
-        if isTidyDue {
+        if tidyAt <= .now {
             tidyAt = .now + Self.tidyInterval
             try await store.tidyReceipts(term: term)
         }

@@ -3,17 +3,22 @@ import FleetModel
 import FleetStore
 import FleetWeb
 import FleetWorker
-import Foundation
 import HTTPTypes
 import Logging
 import PostgresClient
 import Synchronization
 
 /// Ends the attempts of pull workers in the steps of ``EndingAttempt``: write the outcome, publish the result, settle the delivery.
-/// If this process dies in between, the leader's sweep does the rest. Most successes take a shorter way: see `Schema/pull-successes.sql`.
+/// If this process dies in between, the leader's sweep does the rest.
 ///
 /// Requests that arrive together go through these steps together, and then claim their next jobs together.
 final class PullOutcomes: Sendable {
+    /// A request that reports outcomes, and may claim the worker's next jobs.
+    private struct Exchange {
+        let report: PullReport
+        let next: PullRequest?
+    }
+
     private struct Answer {
         let receipts: [PullReceipt]
         var unsettled: [PulledDelivery]
@@ -28,19 +33,15 @@ final class PullOutcomes: Sendable {
     private let slow: Duration
     private let retryAgeMax: Duration
     private let plugins: PullPlugins
-    private let merger = RequestMerger<PullExchange, Answer>()
+    private let merger = RequestMerger<Exchange, Answer>()
     /// Until then the leader publishes the results, because the broker was slow.
     private let bypassedUntil = Mutex(ContinuousClock.now)
-    /// The ids of rows in `gaia.pull_publication` whose results are published, and that are not deleted yet.
-    private let published = Mutex<[UUID]>([])
     /// The types that have their own metrics, by subsystem.
     private let counted = Mutex<[String: Set<JobType>]>([:])
 
     /// How long a request waits for the broker's confirms, and for how long later ones then do not try.
     private static let confirmWait: Duration = .seconds(1)
     private static let bypassTime: Duration = .seconds(5)
-    /// How often those rows are deleted. If this process dies first, the leader publishes their results again.
-    private static let notingInterval: Duration = .milliseconds(250)
     /// Producers can use any number of types. Further types of a subsystem are counted as `SUBSYSTEM.any.v1`.
     private static let countedTypesMax = 100
     /// A request with more jobs gains little from sharing, and would make others wait.
@@ -54,35 +55,20 @@ final class PullOutcomes: Sendable {
     }
 
     /// Runs until the task is cancelled.
-    func run() async {
-        async let _: Void = history.run()
-        // Cancellation ends the sleep and then the loop.
-        while (try? await Task.sleep(for: Self.notingInterval)) != nil { await notePublished() }
-    }
+    func run() async { await history.run() }
 
     /// Call it when the last request has ended.
-    func finish() async {
-        // `try?`: it only fails after the time limit, and `notePublished` has logged that.
-        try? await runDespiteCancellation(within: .seconds(2)) { await self.notePublished() }
-        await history.finish()
-    }
-
-    private func notePublished() async {
-        let publications = published.withLock { exchange(&$0, with: []) }
-        do { try await retryingOnce { try await store.notePublished(publications) } } catch {
-            logger.warning("the leader may publish the results of \(publications.count) requests again: \(error)")
-        }
-    }
+    func finish() async { await history.finish() }
 
     /// - Parameter next: a claim that can share a statement with others.
     /// - Returns: a receipt for each outcome, in the same order. And the answer to `next`; nil if the caller must still send it.
     func end(_ report: PullReport, next: PullRequest?) async throws -> (receipts: [PullReceipt], next: PullAnswer?) {
-        let request = PullExchange(report, next: next)
+        let request = Exchange(report: report, next: next)
         let answer: Answer
         do {
             answer =
                 report.outcomes.count > Self.sharedJobsMax
-                ? try await endLarge(request)
+                ? try await retryingOnce { try await endAlone(report) }
                 : try await merger.send(request, together: endTogether) { try await endAlone($0.report) }
         } catch  where DatabaseFault.isLock(error) || DatabaseFault.refusal(error) != nil {
             let cause = DatabaseFault.isLock(error) ? "another transaction has locked" : "the database refuses"
@@ -100,38 +86,6 @@ final class PullOutcomes: Sendable {
                 "the outcomes of \(answer.receipts.count) jobs are stored, but the leader must settle them: \(error)")
         }
         return (answer.receipts, answer.next)
-    }
-
-    private func endLarge(_ request: PullExchange) async throws -> Answer {
-        do {
-            if let answer = try await succeed([request])[0] { return answer }
-        } catch let error as PostgresError where !error.isOutage {
-            logger.debug("\(request.report.outcomes.count) successes take the usual way: \(error)")
-        }
-        return try await retryingOnce { try await endAlone(request.report) }
-    }
-
-    /// Takes the short way.
-    ///
-    /// - Returns: nil for a request that must take the usual way.
-    private func succeed(_ requests: [PullExchange]) async throws -> [Answer?] {
-        let successes = try await store.succeed(requests, plugins: plugins)
-        let written = zip(successes.answers, requests).compactMap { answer, request in
-            answer.map { (receipts: $0.receipts, report: request.report) }
-        }
-        if written.isEmpty { return requests.map { _ in nil } }
-        let receipts = written.flatMap(\.receipts)
-        let left = zip(receipts, await publish(receipts)).compactMap { receipt, isPublished -> JobIdentity? in
-            if case .written(let attempt, _, _, _) = receipt, !isPublished { attempt.identity } else { nil }
-        }
-        count(written)
-        do {
-            if !left.isEmpty { try await store.publishResults(of: left) }
-            published.withLock { $0.append(successes.publication) }
-        } catch {
-            logger.warning("the leader will publish the results of \(receipts.count) jobs in some seconds: \(error)")
-        }
-        return successes.answers.map { $0.map { Answer(receipts: $0.receipts, unsettled: [], next: $0.next) } }
     }
 
     private func endAlone(_ report: PullReport) async throws -> Answer {
@@ -172,21 +126,8 @@ final class PullOutcomes: Sendable {
         return Answer(receipts: receipts, unsettled: [])
     }
 
-    private func endTogether(_ requests: [PullExchange]) async throws -> [Answer?] {
-        var answers = try await succeed(requests)
-        let rest = answers.indices.filter { answers[$0] == nil }
-        if rest.isEmpty { return answers }
-        do {
-            for (index, answer) in zip(rest, try await complete(rest.map { requests[$0] })) { answers[index] = answer }
-        } catch  where rest.count < requests.count {
-            // The others have their answers. The request that has caused the error gets it again.
-            logger.debug("\(rest.count) requests could not share a statement: \(error)")
-        }
-        return answers
-    }
-
-    /// Takes the usual way.
-    private func complete(_ requests: [PullExchange]) async throws -> [Answer?] {
+    /// - Returns: nil for a request that must be sent alone.
+    private func endTogether(_ requests: [Exchange]) async throws -> [Answer?] {
         let receipts = try await store.complete(together: requests.map(\.report), retryAgeMax: retryAgeMax)
         let deliveries = await publish(zip(receipts, requests).map { ($0 ?? [], $1.report) })
         var answers = zip(receipts, deliveries).map { own, unsettled in

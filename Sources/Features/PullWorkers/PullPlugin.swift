@@ -26,7 +26,7 @@ package struct PullChooser: Sendable {
     package typealias Match = @Sendable (_ waiting: [Int64], _ limit: Int) -> PostgresQuery<[Int64]>
 
     let subsystem: String
-    /// That function reads them with `gaia.chooser_settings`.
+    /// That function gets them as its last argument.
     let settings: JSONValue
     /// Returns the waiting workers whose claim would probably succeed now: about one for each job.
     let match: Match

@@ -12,9 +12,10 @@ package struct PullWorkersFeature: Feature {
     package let name = "pull-workers"
     package let schema: Schema? = Schema(
         name: "pull-workers", tables: EmbeddedText.pull_tables_sql,
+        migrations: [EmbeddedText.migration_2_publications_sql],
         functions: [
             EmbeddedText.pull_leases_sql, EmbeddedText.pull_plugins_sql, EmbeddedText.pull_claims_sql,
-            EmbeddedText.pull_successes_sql, EmbeddedText.pull_holds_sql, EmbeddedText.pull_steps_sql,
+            EmbeddedText.pull_holds_sql, EmbeddedText.pull_steps_sql,
         ])
     package let settings: [any SettingGroup.Type] = [PullSettings.self]
 

@@ -15,7 +15,7 @@ package struct SessionsFeature: Feature {
     package let requires = ["pull-workers"]
     package let schema: Schema? = Schema(
         name: "sessions", tables: EmbeddedText.session_tables_sql,
-        functions: [EmbeddedText.session_choice_sql, EmbeddedText.session_functions_sql])
+        functions: [EmbeddedText.session_choice_sql, EmbeddedText.session_functions_sql, EmbeddedText.task_details_sql])
     package let jobTypes = [SessionTask.definition]
     package let settings: [any SettingGroup.Type] = [SessionSettings.self]
     package let commands: [any ParsableCommand.Type] = [SessionCommand.self, LessonCommand.self, MCPCommand.self]

@@ -28,11 +28,11 @@ struct CostTests {
         }
     }
 
-    @Test("A pull worker reports successes and takes new jobs in one round trip", arguments: [1, 10])
+    @Test("A pull worker reports successes and takes new jobs in three round trips", arguments: [1, 10])
     func exchange(jobs: Int) async throws {
         try await CountedFleet.with { fleet in
             let cost = try await fleet.costOfExchange(jobs: jobs)
-            #expect(cost.roundTrips == 1)
+            #expect(cost.roundTrips == 3)
         }
     }
 

@@ -23,7 +23,7 @@ enum JobPath: CaseIterable {
         case .retry: (8, 11)
         case .fairJob, .jobInGroup: (7, 11)
         case .stepAndSignal: (12, 19)
-        case .pulledJob, .sessionTask, .taskForOneSession: (5, 14)
+        case .pulledJob, .sessionTask, .taskForOneSession: (6, 14)
         }
     }
 }
@@ -107,12 +107,13 @@ struct CountedFleet {
     mutating func costOfExchange(jobs count: Int) async throws -> Cost {
         for _ in 0..<2 * count { try await pull.offer(Job(type: "pull.do.v1", key: newKey(), payload: Self.payload)) }
         let outcomes = try await pull.claim(puller, atMost: count).map { PulledOutcome($0, .succeeded(output: "1")) }
-        let exchange = PullExchange(
-            PullReport(.complete, outcomes, by: puller), next: PullRequest(puller, id: newKey(), jobsMax: count))
+        let report = PullReport(.complete, outcomes, by: puller)
+        let next = PullRequest(puller, id: newKey(), jobsMax: count)
         return try await meter.cost { [store] in
-            let answer = try await store.succeed([exchange]).answers[0]
-            try #require(
-                answer?.receipts.map(\.state) == outcomes.map { _ in .succeeded } && answer?.next?.jobs.count == count)
+            let receipts = try await store.complete(together: [report], retryAgeMax: RetryPolicy.ageDefault)[0] ?? []
+            let ended = receipts.compactMap { $0.delivery(isPublished: true, verb: .complete) }
+            let answer = try await store.claim(together: [next], settling: ended)[0]
+            try #require(receipts.map(\.state) == outcomes.map { _ in .succeeded } && answer?.jobs.count == count)
         }
     }
 
@@ -254,9 +255,10 @@ struct CountedFleet {
         let claim = try await pull.claim(caller, atMost: 1).head()
         try #require(claim.identity.key == key)
         let report = PullReport(.complete, [PulledOutcome(claim, .succeeded(output: "1"))], by: caller)
-        let successes = try await store.succeed([PullExchange(report)])
-        try #require(successes.answers[0]?.receipts.first?.state == .succeeded)
-        try await store.notePublished([successes.publication])
+        let receipt = try await store.complete(report, retryAgeMax: RetryPolicy.ageDefault).head()
+        try #require(receipt.state == .succeeded)
+        let delivery = try #require(receipt.delivery(isPublished: true, verb: .complete))
+        try await store.settle(pulled: [delivery])
     }
 
     private func claim(_ request: ClaimRequest) async throws -> ClaimID {

@@ -286,60 +286,29 @@ struct PullBacklogTests {
         }
     }
 
-    @Test("If gaia web dies after it has settled successes, the leader publishes their results, also past a locked job")
+    @Test("If gaia web dies before it has settled successes, the sweep has them published, also past a locked job")
     func lostPublication() async throws {
         try await withSubsystem { pull in
             try await pull.offer(["published", "lost", "locked"])
             let worker = try await pull.worker("w")
             let claims = try await pull.claim(worker)
-            try await pull.store.notePublished([
-                pull.store.succeed([exchange(claims.prefix(1), by: worker)]).publication
-            ])
-            _ = try await pull.store.succeed([exchange(claims.dropFirst(), by: worker)])
-            func due(after age: String, everywhere: Bool = false) async throws -> [String] {
-                try await pull.ledger.pool.script(
-                    "select fixture.set_time('publication began', now() - interval '\(age)')")
-                try await pull.store.recoverPublications(looksEverywhere: everywhere, term: pull.term)
-                return try await pull.store.dueResults(atMost: 9, term: pull.term).map(\.identity.key).sorted()
+            let report = PullReport(.complete, claims.map { PulledOutcome($0, .succeeded(output: "1")) }, by: worker)
+            let receipts = try await pull.store.complete(report, retryAgeMax: RetryPolicy.ageDefault)
+            let first = try #require(receipts.first?.delivery(isPublished: true, verb: .complete))
+            try await pull.store.settle(pulled: [first])
+            func due() async throws -> [String] {
+                try await pull.store.dueResults(atMost: 9, term: pull.term).map(\.identity.key).sorted()
             }
-            #expect(try await pull.value("select count(*) from gaia.backlog") == 0)
-            #expect(try await due(after: "-4 s") == [])
+            #expect(try await due() == [])
             try await pull.ledger.pool.withTransaction { session in
                 try await session.script("select from gaia.job where key = 'locked' for update")
-                #expect(try await due(after: "6 s") == ["lost"])
+                try await pull.expireLease(of: worker)
+                #expect(try await due() == ["lost"])
             }
-            #expect(try await due(after: "1 day", everywhere: true) == ["locked", "lost"])
-            #expect(try await pull.value("select count(*) from gaia.pull_publication") == 0)
+            try await pull.sweep()
+            #expect(try await due() == ["locked", "lost"])
+            #expect(try await pull.value("select count(*) from gaia.backlog") == 0)
         }
-    }
-
-    @Test(
-        "The short way writes nothing for a report that is not its caller's or has a stale claim, and claims nothing for it"
-    )
-    func shortWay() async throws {
-        try await withSubsystem { pull in
-            try await pull.offer(["a", "b", "c", "d", "e", "f"])
-            let (good, stale, robbed) = (
-                try await pull.worker("good"), try await pull.worker("stale"), try await pull.worker("robbed")
-            )
-            let thief = PullCaller(PullCredential(principal: "token:u:0", scopes: ["test"]), owner: robbed.owner)
-            let (own, mixed) = (try await pull.claim(good, atMost: 1), try await pull.claim(stale, atMost: 2))
-            let answers = try await pull.store.succeed([
-                exchange([mixed[0], ClaimID(mixed[1].identity, token: mixed[1].token + 1)], by: stale, claims: true),
-                exchange(pull.claim(robbed, atMost: 1), by: thief, claims: true), exchange(own, by: good, claims: true),
-            ]).answers
-            #expect(answers.map { $0?.next?.claims.map(\.identity.key) } == [nil, nil, ["e"]])
-            #expect(
-                try await pull.value("select string_agg(state, ' ' order by key) from gaia.job")
-                    == "succeeded running running running running queued")
-        }
-    }
-
-    private func exchange(_ ended: some Sequence<ClaimID>, by caller: PullCaller, claims: Bool = false) -> PullExchange
-    {
-        PullExchange(
-            PullReport(.complete, ended.map { PulledOutcome($0, .succeeded(output: "1")) }, by: caller),
-            next: claims ? PullRequest(caller, id: "next", jobsMax: 1) : nil)
     }
 
     @Test("If gaia web dies after it has written an outcome, a repeat or the sweep has the leader publish the result")

@@ -60,8 +60,7 @@ struct FeatureIsolationTests {
     @Test("While every write to their tables fails, the engine rescues, stages, runs and cancels other jobs")
     func brokenTables() async throws {
         let tables = [
-            "pull_subsystem", "pull_worker", "pull_receipt", "pull_publication", "pull_hold", "lesson", "session",
-            "preference", "task",
+            "pull_subsystem", "pull_worker", "pull_receipt", "pull_hold", "lesson", "session", "preference", "task",
             "capability", "task_question", "task_claim", "task_cursor", "ready_task", "used_path",
         ]
         func defining(_ body: String) -> String {

@@ -6,62 +6,11 @@ select set_config('lock_timeout', '250ms', true);
 
 -- name: pullClaim :many
 -- returns: ClaimRow
--- null: @polls[]
-select the_worker as worker, the_poll as poll, the_status as status, the_kind as kind
+-- null: @polls[], refused_subsystem, refused_key, refusal
+select the_worker as worker, the_poll as poll, the_status as status, the_kind as kind, refused_subsystem, refused_key, refusal
 from gaia.claim_pulled(
     principals => @principals, scopes => @scopes, workers => @workers, epochs => @epochs, requests => @requests, polls => @polls,
-    wanted => @jobs_max, choosers => @choosers::jsonb);
-
--- name: pullSucceed :many
--- null: reply_to, correlation_id, subject, traceparent, aged_from, wait_us
--- not null: subsystem, key, type, attempt, attempts_max, claimed_at, finished_at
-select subsystem, key, type, attempt, attempts_max, reply_to, correlation_id, subject, traceparent, aged_from, claimed_at, finished_at,
-    wait_us
-from gaia.succeed_locked(
-    gaia.begin_publication(
-        publication => @publication::text::uuid, principals => @principals, scopes => @scopes, workers => @workers, epochs => @epochs,
-        are_claiming => @are_claiming, reports => @reports, subsystems => @subsystems, keys => @keys, tokens => @tokens),
-    @outputs);
-
--- name: pullSettleSucceeded :many
--- null: name
--- Follows `SQL.pullSucceed` in its transaction. Returns a row for each report, with the name of its worker if it was written.
-select name from gaia.settle_publication(@publication::text::uuid, @claiming_workers), unnest(gaia.reporting_workers()) name;
-
--- name: pullClaimAfter :many
--- returns: ClaimRow
--- Like `SQL.pullClaim`, for the reports that `SQL.pullSucceed` has written in this transaction. @reports has the position of each.
-select the_worker as worker, the_poll as poll, the_status as status, the_kind as kind
-from (
-    select array_agg(case when name is not null then worker end) as workers
-    from unnest(@workers::int8[], @reports::int4[]) as given (worker, report), lateral (select (gaia.reporting_workers())[report]) own (name)
-    having count(name) > 0
-) ended, gaia.claim_pulled(
-    principals => @principals, scopes => @scopes, workers => ended.workers, epochs => @epochs, requests => @requests, polls => null,
-    wanted => @jobs_max, choosers => @choosers::jsonb);
-
--- name: pullPublished :count
--- If a crash loses this, results are only published twice.
-delete from gaia.pull_publication
-where id = any (@publications::text[]::uuid[]) and (select set_config('synchronous_commit', 'off', true)) is not null;
-
--- name: pullRecoverPublications :count
--- `gaia web` waits a second for the broker, and deletes its rows soon after. So after 5 seconds we assume that it has failed.
--- While an old snapshot is open, deleted rows pile up. So most calls look only at the last minute. With @looks_everywhere, we also find
--- the rows from a time without a leader, and from before the clock was set back.
-select gaia.recover_publications(earliest, latest)::text
-from gaia.leader, (
-    values (case when @looks_everywhere::bool then '-infinity' else now() - interval '1 minute' end, now() - interval '5 seconds'),
-        (now() + interval '5 seconds', 'infinity')) as span (earliest, latest)
-where term = @term;
-
--- name: pullSingly :count
--- Makes the claim of this transaction use gaia.claim_singly.
-select set_config('gaia.claims_singly', 'on', true);
-
--- name: pullRefused :one
--- The subsystem, the key and the error of a job that gaia.claim_singly has left out in this transaction. Empty if there is none.
-select coalesce(nullif(current_setting('gaia.refused_claim', true), ''), '{}')::text[];
+    wanted => @jobs_max, choosers => @choosers::jsonb, is_singly => @is_singly);
 
 -- name: pullJobs :many
 -- null: @requests[], key_suffix, step_keys, step_key_suffix, deadline_ms, subject, group_name, traceparent, progress, run, headers
@@ -73,14 +22,16 @@ select coalesce(nullif(current_setting('gaia.refused_claim', true), ''), '{}')::
 -- claims with more than 4 MB of steps. A renewal lists all those claims, and the worker releases them.
 -- @readable: what each worker can read, separated by spaces.
 select number, subsystem, key, token, type, payload, attempt, attempts_max, created_at,
-    coalesce((claim_limits -> subsystem)::int8, 600000) as claim_limit_ms, gaia.to_ms(deadline_at - claimed_at) as deadline_ms,
-    subject, group_name, traceparent, (progress - 'at')::text as progress, run, headers::text as headers,
+    coalesce((claim_limits -> subsystem)::int8, 600000) as claim_limit_ms,
+    (select gaia.to_ms(deadline_at - claimed_at) from gaia.job_deadline_of(claim.subsystem, claim.key)) as deadline_ms,
+    subject, (select group_name from gaia.job_order_of(claim.subsystem, claim.key)) as group_name, traceparent,
+    (progress - 'at')::text as progress, (select run from gaia.job_family_of(claim.subsystem, claim.key)) as run, headers::text as headers,
     nullif(gaia.revision_suffix(revisions, ''), '') as key_suffix, nullif(gaia.revision_suffix(revisions, '/'), '') as step_key_suffix,
     case when revisions is not null then (
         select json_object_agg(name, subsystem || '/' || key || '/' || name || gaia.revision_suffix(revisions, name))::text
         from jsonb_object_keys(revisions) name where name not in ('', '/')) end as step_keys,
-    case when steps > 0 then gaia.claimed_steps(subsystem, key, string_to_array(readable, ' ') || subsystem)::text end as steps,
-    case when is_undoing then gaia.undo_reason_of(subsystem, key) end as undo_reason,
+    case when has_steps then gaia.claimed_steps(subsystem, key, string_to_array(readable, ' ') || subsystem)::text end as steps,
+    undo_reason,
     case when subsystem = any (built_in)
         then gaia.plugin_members(subsystem, key, 'claim', string_to_array(readable, ' ') || subsystem)::text end as members,
     (select encode(types_hash, 'hex') from gaia.worker where id = given.worker and types <> '{}') as types_hash
@@ -91,8 +42,14 @@ from (
     with ordinality as given (worker, epoch, request, readable, number), lateral (
     select * from gaia.pull_claim
     where worker = given.worker and epoch = given.epoch and coalesce(request = given.request, true)
-      and (given.request is not null or steps_started = 0 and step_bytes <= 4 << 20 and not gaia.may_have_ended(token))
-    order by taken_at, priority desc, turn) claim;
+      and (given.request is not null or not gaia.may_have_ended(token) and (
+        select not has_started_step and output_bytes <= 4 << 20
+        from gaia.step_summary(pull_claim.subsystem, pull_claim.key), gaia.step_totals(pull_claim.subsystem, pull_claim.key)))
+    order by taken_at, priority desc, turn
+) claim, lateral (
+    select has_steps, undo_reason, revisions
+    from gaia.step_summary(claim.subsystem, claim.key), gaia.job_revision_of(claim.subsystem, claim.key) offset 0
+) attached;
 
 -- name: pullMatch :many
 -- null: wait_ms
@@ -185,29 +142,34 @@ select coalesce(state = 'running', false) as is_owned,
     ) end as ended_as,
     (select taken_at from gaia.backlog_by_key(given.subsystem, given.key) where worker = job.worker and epoch = job.epoch) as taken_at,
     type, attempt, attempts_max,
-    coalesce(job.backoff, case when verb <> 'complete' or steps > 0 then (
+    coalesce(job.backoff, case when verb <> 'complete' or summary.has_steps then (
         select declared.backoff from gaia.job_type declared where declared.name = job.type) end) as backoff,
     repeatable, reply_to, correlation_id, subject, traceparent,
     gaia.to_ms(now() - aged_from) as age_ms, gaia.to_ms(now() - claimed_at) as ran_ms,
     case when verb = 'release' and not repeatable then gaia.may_have_ended(given.token) else false end as may_have_run,
-    case when (verb <> 'complete' or steps > 0) and not is_undoing then (
+    case when (verb <> 'complete' or summary.has_steps) and undo_reason is null then (
         select reason from gaia.cancellation where subsystem = given.subsystem and key = given.key) end as cancel_reason,
     -- A failover may have lost all the steps of a job. It may still have to stop for them before it ends.
-    coalesce(steps > 0 or steps_doubted or case when verb <> 'complete' then gaia.may_have_ended(given.token) end, false) as has_steps,
-    coalesce(steps > 0 and deadline_at <= now() and not is_undoing, false) as is_overdue,
+    coalesce(may_have_steps or case when verb <> 'complete' then gaia.may_have_ended(given.token) end, false) as has_steps,
+    coalesce(case when summary.has_steps and undo_reason is null then (
+        select deadline_at <= now() from gaia.job_deadline_of(given.subsystem, given.key)) end, false) as is_overdue,
     started_step, coalesce(has_started_failed, false) as has_started_failed,
     retrying_step, retrying_error, retrying_failures, retrying_backoff, held_name,
     coalesce(
         is_waiting,
         case when verb = 'suspend' and repeatable then case when gaia.may_have_ended(given.token) then false end end) as is_waiting,
-    gaia.first_wait(created_at, queued_at, started_at, claimed_at) as wait_us,
-    case when is_undoing then (
-        select gaia.undo_reason(undone) from gaia.job undone where subsystem = given.subsystem and key = given.key) end as undo_reason
+    gaia.first_wait(created_at, queued_at, started_at, claimed_at) as wait_us, undo_reason
 from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @workers::int8[], @epochs::int4[], @verbs::text[])
     with ordinality as given (subsystem, key, token, worker, epoch, verb, number)
 left join gaia.job_by_key(given.subsystem, given.key) job on (job.token, job.worker, job.epoch) = (given.token, given.worker, given.epoch)
+cross join lateral (select has_steps, may_have_steps, undo_reason from gaia.step_summary(given.subsystem, given.key) offset 0) summary
 left join lateral (
-    select * from gaia.open_steps(given.subsystem, given.key) where job.steps > 0 and job.state = 'running' offset 0
+    -- held_name: a lock or a permit that the claim has.
+    select *, (
+        select min(name) from gaia.pull_hold
+        where (worker, epoch, subsystem, key, token) = (given.worker, given.epoch, given.subsystem, given.key, given.token)
+          and not is_returned) as held_name
+    from gaia.steps_left_open(given.subsystem, given.key, given.token) where summary.has_steps and job.state = 'running' offset 0
 ) left_open on true
 order by number;
 
@@ -225,11 +187,11 @@ from (
 -- name: pullProgress :many
 -- null: @fractions[], @notes[], @members[], @refusals[]
 -- Stores the progress of the claims that the epoch still owns, which extends them. A report without a fraction keeps the last fraction.
--- @members and @refusals are for gaia.pass_on_report.
+-- An erased job keeps no note, because it can name the person. @members and @refusals are for gaia.pass_on_report.
 update gaia.job
 set progress = jsonb_strip_nulls(jsonb_build_object(
     'fraction', coalesce(to_jsonb(round(fraction::numeric, 4)::float8), progress -> 'fraction', '0'),
-    'note', coalesce(left(note, @note_length_max), progress ->> 'note'), 'at', gaia.time_text(now()),
+    'note', case when not erased then coalesce(left(note, @note_length_max), progress ->> 'note') end, 'at', gaia.time_text(now()),
     'suspect', case when is_suspect then 'true' else progress -> 'suspect' end))
 from unnest(@subsystems::text[], @keys::text[], @tokens::int8[], @fractions::float8[], @notes::text[], @members::text[],
         @refusals::text[], @suspects::bool[])
@@ -268,10 +230,11 @@ select gaia.settle_pulled(@subsystems, @keys, @taken_ats, @are_published, @are_r
 -- with every call, so the claim does not expire before the job's deadline.
 select subsystem, key, token, worker, claim.epoch,
     case when coalesce(deadline_at > now(), true) and (subsystem, key) in (select subsystem, key from gaia.waiting_claims())
-        then now()::text else gaia.last_report(progress, steps, steps_started, aged_from) end as last_report,
+        then now()::text else gaia.last_report(progress, mark, aged_from) end as last_report,
     coalesce((select claim_limit_ms from gaia.pull_subsystem where name = claim.subsystem), 600000) as limit_ms,
     gaia.to_ms(deadline_at - claimed_at) as deadline_ms
-from gaia.live_pull_worker live, gaia.pull_claims_of(live.id, live.epoch) claim
+from gaia.live_pull_worker live, gaia.pull_claims_of(live.id, live.epoch) claim, gaia.step_mark(claim.subsystem, claim.key),
+    lateral (select deadline_at from gaia.job_deadline_of(claim.subsystem, claim.key)) timing
 where exists (select from gaia.leader where term = @term);
 
 -- name: pullHurry :script
@@ -285,9 +248,11 @@ select set_config('lock_timeout', '1s', true);
 -- name: pullExpire :optional
 -- null: @last_report
 -- The worker's name, if the leader can end an attempt: it still leads, and no progress was reported since it looked.
+-- `SQL.pullLock` must come first, so that no step is stored meanwhile.
 select worker.name
 from gaia.job join gaia.worker on worker.id = job.worker and worker.epoch = job.epoch and worker.state <> 'gone'
-where subsystem = @subsystem and key = @key and gaia.last_report(progress, steps, steps_started, aged_from) = @last_report::text
+where subsystem = @subsystem and key = @key
+  and gaia.last_report(progress, (select mark from gaia.step_mark(job.subsystem, job.key)), aged_from) = @last_report::text
   and (@is_past_deadline::bool or (subsystem, key) not in (select subsystem, key from gaia.waiting_claims()))
   and exists (select from gaia.leader where term = @term);
 

@@ -1,15 +1,17 @@
 -- What the running jobs of pull workers can ask for. The functions are in Schema/pull-holds.sql and Schema/pull-steps.sql.
 
 -- name: contextOfClaim :optional
+-- null: group_name, run
 -- A row if this worker owns the job with this token.
-select type, attempt, subject, traceparent, group_name, run from gaia.job
+select type, attempt, subject, traceparent, (select group_name from gaia.job_order_of(job.subsystem, job.key)) as group_name,
+    (select run from gaia.job_family_of(job.subsystem, job.key)) as run
+from gaia.job
 where subsystem = @subsystem and key = @key and (state, token, worker, epoch) = ('running', @token::int8, @worker::int8, @epoch::int4);
 
 -- name: unreadableTypes :many
 -- null: type, @step
 -- For each job: its type, if @readable does not allow it. @step is the step that has a copy of the result, if there is one.
-select gaia.unreadable_type(@readable, subsystem, key, (
-    select finished_at from gaia.step where subsystem = @step_subsystem and key = @step_key and name = @step)) as type
+select gaia.unreadable_type(@readable, subsystem, key, (select finished_at from gaia.step_end(@step_subsystem, @step_key, @step))) as type
 from unnest(@subsystems::text[], @keys::text[]) with ordinality as given (subsystem, key, number)
 order by number;
 

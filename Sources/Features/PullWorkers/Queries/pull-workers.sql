@@ -103,7 +103,7 @@ select json_build_object(
     'jobs', array(
         select gaia.with_members(json_build_object(
             'id', subsystem || '/' || key, 'token', token,
-            'cancel', (select reason from gaia.cancellation where subsystem = claim.subsystem and key = claim.key and not claim.is_undoing)
+            'cancel', (select reason from gaia.interrupting_cancellation(claim.subsystem, claim.key))
         ), coalesce(gaia.plugin_members(subsystem, key, 'renewal'), @blank_members::json))::json
         from gaia.pull_claims_of(live.id, live.epoch) claim))::text
 from gaia.live_pull_worker_by_id(@worker) live;

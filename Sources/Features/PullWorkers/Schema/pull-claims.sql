@@ -42,14 +42,15 @@ end $$;
 
 -- Picks the jobs of one subsystem for the requests that still have room. With `is_alone`, it picks the jobs that must run alone. Each of
 -- those goes to a worker without jobs, which then gets no others. The caller has called gaia.wake_backlog.
+-- - chooser_settings: null unless the subsystem has a chooser, which chooses for one worker at a time.
 create or replace function gaia.pick_pulled(
-    the_subsystem text, has_chooser boolean, is_alone boolean, workers bigint[], epochs integer[], requests text[], wanted integer[],
+    the_subsystem text, chooser_settings jsonb, is_alone boolean, workers bigint[], epochs integer[], requests text[], wanted integer[],
     reserved bigint[]) returns void
 language plpgsql as $$
 begin
     perform gaia.pick_ready(
         gaia.lock_backlog(the_subsystem), types, array_agg(worker), array_agg(epoch), array_agg(request), array_agg(room),
-        lacks => '{}', alone => is_alone)
+        lacks => '{}', alone => is_alone, chooser_settings => chooser_settings)
     from (
         select given.*, live.types,
             case when is_alone then (jobs = 0)::integer else least(jobs_max - picked, live.slots - jobs)::integer end as room
@@ -63,17 +64,18 @@ begin
           and (jobs = picked or given.worker <> all (reserved))
     ) asking
     where room > 0
-    group by types, case when has_chooser then worker end;
+    group by types, case when chooser_settings is not null then worker end;
 end $$;
 
 -- Like gaia.claim_taken, but leaves out the jobs for which a trigger raises an error. A subtransaction for each job is slow, so we use this
--- only after a claim has failed. The setting gaia.refused_claim tells the caller about one such job.
-create or replace function gaia.claim_singly(the_subsystem text, keys text[], attempts_max integer, repeatable boolean) returns text[]
+-- only after a claim has failed. `refused_key` is one such job, and `refusal` is its error.
+create or replace function gaia.claim_singly(
+    the_subsystem text, keys text[], attempts_max integer, repeatable boolean, out claimed text[], out refused_key text, out refusal text)
 language plpgsql as $$
 declare
     the_key text;
-    claimed text[] := '{}';
 begin
+    claimed := '{}';
     foreach the_key in array coalesce(keys, '{}') loop
         begin
             claimed := claimed || gaia.claim_taken(the_subsystem, array[the_key], attempts_max, repeatable);
@@ -83,10 +85,10 @@ begin
             if sqlstate = '55P03' or left(sqlstate, 2) in ('08', '40', '53', '57', '58', 'XX') then
                 raise;
             end if;
-            perform set_config('gaia.refused_claim', array[the_subsystem, the_key, sqlerrm]::text, true);
+            refused_key := the_key;
+            refusal := sqlerrm;
         end;
     end loop;
-    return claimed;
 end $$;
 
 -- The jobs that these requests have picked in this transaction, and that must wait for another response. A response that has reached 4 MB
@@ -102,7 +104,7 @@ begin
                 select subsystem, key, taken_at, turn, bytes, 4 << 20 > coalesce(sum(bytes) over earlier, 0) as fits_response
                 from unnest(workers, requests) as given (worker, request), gaia.picked_for(given.worker, given.request) entry
                 left join lateral (
-                    select gaia.claim_bytes(job) as bytes from gaia.job where subsystem = entry.subsystem and key = entry.key offset 0
+                    select bytes from gaia.job, gaia.claim_bytes(job) where subsystem = entry.subsystem and key = entry.key offset 0
                 ) job on true
                 where taken_at >= now()
                 window earlier as (partition by given.worker order by taken_at, turn rows between unbounded preceding and 1 preceding)
@@ -113,17 +115,20 @@ begin
 end $$;
 
 -- Claims the jobs that these requests have picked in this transaction, and settles those that it cannot claim or that do not fit.
--- Returns whether a job that fitted could not be claimed, so that another pick is worth a try.
-create or replace function gaia.claim_picked(workers bigint[], requests text[]) returns boolean
+-- - is_singly: use gaia.claim_singly. The last three results then name a job that it has left out, if there is one.
+-- - has_dropped: a job that fitted could not be claimed, so another pick is worth a try.
+create or replace function gaia.claim_picked(
+    workers bigint[], requests text[], is_singly boolean,
+    out has_dropped boolean, out refused_subsystem text, out refused_key text, out refusal text)
 language plpgsql as $$
 declare
-    is_singly constant boolean := coalesce(current_setting('gaia.claims_singly', true) = 'on', false);
     picked record;
     left_out text[];
     fitting text[];
     claimed text[];
-    has_dropped boolean := false;
+    singly record;
 begin
+    has_dropped := false;
     for picked in
         select batch.*, attempts_max, repeatable, on_claim
         from (
@@ -142,8 +147,15 @@ begin
         if claimed is null then
             left_out := coalesce(left_out, gaia.picks_left_out(workers, requests));
             fitting := array(select key from unnest(picked.keys) key where picked.subsystem || '/' || key <> all (left_out));
-            claimed := case when is_singly then gaia.claim_singly(picked.subsystem, fitting, picked.attempts_max, picked.repeatable)
-                else gaia.claim_taken(picked.subsystem, fitting, picked.attempts_max, picked.repeatable) end;
+            if is_singly then
+                singly := gaia.claim_singly(picked.subsystem, fitting, picked.attempts_max, picked.repeatable);
+                claimed := singly.claimed;
+                if singly.refused_key is not null then
+                    select picked.subsystem, singly.refused_key, singly.refusal into refused_subsystem, refused_key, refusal;
+                end if;
+            else
+                claimed := gaia.claim_taken(picked.subsystem, fitting, picked.attempts_max, picked.repeatable);
+            end if;
         end if;
         if picked.on_claim is not null then
             execute format('select gaia.%I($1)', picked.on_claim) using claimed;
@@ -162,7 +174,6 @@ begin
         ) unclaimed
         group by fits, has_ended;
     end loop;
-    return has_dropped;
 end $$;
 
 -- Claims jobs for requests of different workers. The arrays have one element for each request, and a refused request gets no row. A repeat
@@ -170,9 +181,11 @@ end $$;
 -- - scopes: one scope per line.
 -- - polls: null for the first try of a request. While the request waits, further tries pass the number that the first try returned.
 -- - choosers: the settings of their choosers, by built-in subsystem. If a plugin is off, its subsystem is missing and hands out no jobs.
+-- - is_singly, and the last three columns: see gaia.claim_picked.
 create or replace function gaia.claim_pulled(
     principals text[], scopes text[], workers bigint[], epochs integer[], requests text[], polls bigint[], wanted integer[],
-    choosers jsonb) returns table (the_worker bigint, the_poll bigint, the_status text, the_kind bigint)
+    choosers jsonb, is_singly boolean)
+returns table (the_worker bigint, the_poll bigint, the_status text, the_kind bigint, refused_subsystem text, refused_key text, refusal text)
 language plpgsql as $$
 declare
     begun record;
@@ -182,6 +195,7 @@ declare
     first integer;
     built_in text[];
     reserved bigint[];
+    claim record;
 begin
     -- The lock on its row allows one claim of a worker at a time.
     perform from gaia.pull_worker where worker = any (workers) order by worker for no key update;
@@ -218,9 +232,6 @@ begin
     where name = any (begun.subsystems) and (not is_built_in or choosers ? name) and gaia.backlog_wait_ms(name) = 0;
     if offering is not null then
         perform gaia.wake_backlog(name) from unnest(offering) name;
-        if built_in <> '{}' then
-            perform set_config('gaia.chooser_settings', choosers::text, true);
-        end if;
         -- The subsystems of a worker take turns at being asked first.
         first := begun.poll % cardinality(offering) + 1;
         turns := offering[first:] || offering[:first - 1];
@@ -232,16 +243,21 @@ begin
                 where name <> all (built_in)
                   and exists (select from gaia.lane where subsystem = name and must_run_alone and head is not null offset 0));
             if reserved <> '{}' then
-                perform gaia.pick_pulled(name, false, true, begun.workers, begun.epochs, begun.requests, begun.wanted, reserved)
+                perform gaia.pick_pulled(name, null, true, begun.workers, begun.epochs, begun.requests, begun.wanted, reserved)
                 from unnest(turns) name where name <> all (built_in);
             end if;
             perform gaia.pick_pulled(
-                name, name = any (built_in), false, begun.workers, begun.epochs, begun.requests, begun.wanted, reserved)
+                name, choosers -> name, false, begun.workers, begun.epochs, begun.requests, begun.wanted, reserved)
             from unnest(turns) name;
-            exit when not gaia.claim_picked(begun.all_workers, begun.all_requests);
+            claim := gaia.claim_picked(begun.all_workers, begun.all_requests, is_singly);
+            if claim.refused_key is not null then
+                select claim.refused_subsystem, claim.refused_key, claim.refusal into refused_subsystem, refused_key, refusal;
+            end if;
+            exit when not claim.has_dropped;
         end loop;
     end if;
-    return query select * from unnest(begun.all_workers, begun.polls, begun.statuses, begun.kinds);
+    return query
+    select *, refused_subsystem, refused_key, refusal from unnest(begun.all_workers, begun.polls, begun.statuses, begun.kinds);
 end $$;
 
 -- Takes back claims of a worker that no handler has seen, so that they use no attempt and no units of a rate limit. Returns their

@@ -39,25 +39,30 @@ where status = 'ready' and held.jobs < slots and held.has_alone is not true;
 -- The jobs that pull workers run. A statement must name one worker, or read the claims of all.
 -- The subqueries name their columns, because PostgreSQL sets up each column of `select *` for every call, even if nobody reads it.
 create or replace view gaia.pull_claim as
-select subsystem, key, worker, epoch, token, request, taken_at, priority, turn, type, payload, attempt, attempts_max, subject, group_name,
-    traceparent, progress, claimed_at, deadline_at, run, steps, steps_started, revisions, is_undoing, step_bytes, aged_from, headers,
-    created_at
+select subsystem, key, worker, epoch, token, request, taken_at, priority, turn, type, payload, attempt, attempts_max, subject, traceparent,
+    progress, claimed_at, aged_from, headers, created_at
 from gaia.pull_worker, lateral (
     select subsystem, key, epoch, request, taken_at, priority, turn from gaia.backlog where worker = pull_worker.worker offset 0
 ) entry, lateral (
-    select token, type, payload, attempt, attempts_max, subject, group_name, traceparent, progress, claimed_at, deadline_at, run, steps,
-        steps_started, revisions, is_undoing, step_bytes, aged_from, headers, created_at
+    select token, type, payload, attempt, attempts_max, subject, traceparent, progress, claimed_at, aged_from, headers, created_at
     from gaia.job
     where subsystem = entry.subsystem and key = entry.key and (state, worker, epoch) = ('running', pull_worker.worker, entry.epoch)
     offset 0
 ) job;
 
--- The next three functions are lookups like those in lookups.functions.sql.
+-- The next two functions are lookups like those in lookups.functions.sql.
 create or replace function gaia.live_pull_worker_by_id(the_worker bigint) returns setof gaia.live_pull_worker
 language sql stable as $$ select * from gaia.live_pull_worker where id = the_worker offset 0 $$;
 
 create or replace function gaia.pull_claims_of(the_worker bigint, the_epoch integer) returns setof gaia.pull_claim
 language sql stable as $$ select * from gaia.pull_claim where worker = the_worker and epoch = the_epoch offset 0 $$;
+
+-- The request to cancel a job, if its worker must hear of it. A job that undoes its steps must not be interrupted.
+create or replace function gaia.interrupting_cancellation(the_subsystem text, the_key text) returns table (reason text)
+language sql stable as $$
+    select reason from gaia.cancellation_by_key(the_subsystem, the_key) request
+    where (select undo_reason is null from gaia.step_summary(request.subsystem, request.key))
+$$;
 
 -- Workers of the same kind serve the same subsystems and types. So a search for a job's worker can skip a whole kind.
 create or replace function gaia.worker_kind(subsystems text[], types text[]) returns bigint

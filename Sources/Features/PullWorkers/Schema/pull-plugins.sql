@@ -13,10 +13,6 @@
 --   waiting_lister() returns table (key text, worker bigint)
 --       The claims that wait for a person.
 
--- What the plugin of a subsystem has given its chooser for this claim: see `PullChooser`.
-create or replace function gaia.chooser_settings(the_subsystem text) returns jsonb
-language sql stable as $$ select current_setting('gaia.chooser_settings')::jsonb -> the_subsystem $$;
-
 -- Calls `on_report`. If the subsystem has none, a report with `members` fails with the message `refusal`.
 create or replace function gaia.pass_on_report(
     the_subsystem text, the_key text, the_worker bigint, the_token bigint, note text, members jsonb, refusal text) returns void

@@ -52,19 +52,6 @@ create table gaia.pull_receipt (
 );
 create index pull_receipt_age on gaia.pull_receipt (at);
 
--- Jobs whose successes are stored and settled, while `gaia web` publishes their results. It deletes the row when the broker has confirmed
--- them. If it dies first, the leader publishes them: see gaia.recover_publications. One row for many jobs is much cheaper than an
--- 'answer' row in gaia.scheduled_job for each.
-create table gaia.pull_publication (
-    id uuid not null,
-    subsystem text not null,
-    keys text[] not null,
-    at timestamptz not null default now(),
-    primary key (id, subsystem)
--- A row lives for a moment, so it is not worth compressing.
-) with (toast_tuple_target = 8160, autovacuum_vacuum_scale_factor = 0.0, autovacuum_vacuum_threshold = 1000);
-create index pull_publication_age on gaia.pull_publication (at);
-
 -- The locks and permits that claims hold, and the locks that they wait for: see pull-holds.sql.
 create table gaia.pull_hold (
     -- For a lock, the number of its request.

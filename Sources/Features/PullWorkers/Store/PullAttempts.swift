@@ -61,24 +61,6 @@ package struct PulledAttempt: EndingAttempt, Sendable {
         delivery = row.delivery(of: claim)
     }
 
-    /// An attempt whose success is written, and whose delivery is settled.
-    init(succeeded row: SQL.PullSucceedRow, _ claim: ClaimID, of owner: WorkerEpoch, worker: String) throws {
-        func time(since start: PostgresTimestamp) -> Duration {
-            .microseconds(max(0, row.finishedAt.microsecondsSinceUnixEpoch - start.microsecondsSinceUnixEpoch))
-        }
-        (identity, self.owner, self.worker, duration) = (claim.identity, owner, worker, time(since: row.claimedAt))
-        job = try Job(
-            type: JobType(validating: row.type), key: row.key, payload: [], replyTo: row.replyTo,
-            correlationID: row.correlationID, subject: row.subject, traceparent: row.traceparent)
-        ownership = Ownership(
-            token: claim.token, attempt: row.attempt, attemptsMax: row.attemptsMax, remaining: nil,
-            age: row.agedFrom.map(time) ?? .zero, hasSteps: false, wait: row.waitUs.map { .microseconds($0) },
-            undoReason: nil)
-        // These only decide how an attempt ends.
-        (isRepeatable, mayHaveRun, hasStartedFailed, isOverdue) = (true, false, false, false)
-        (cancelReason, enqueuedOn, delivery, startedStep, stepRetry, isWaiting) = (nil, nil, nil, nil, nil, nil)
-    }
-
     /// Decides what to record. A job that succeeded although it was cancelled has succeeded.
     fileprivate func completion(_ outcome: Outcome, retryAgeMax: Duration) -> Completion {
         var (outcome, interruption) = (outcome, cancelReason.map(Interruption.cancelled))

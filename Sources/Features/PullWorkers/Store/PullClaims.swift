@@ -26,7 +26,7 @@ package struct PullAnswer: Sendable {
     /// For ``FleetStore/match(_:atMost:)``, if the request then waits.
     package let worker: WaitingWorker
     /// A job that was left out, because the database refuses its claim.
-    var refused: (job: JobIdentity, error: String)?
+    let refused: (job: JobIdentity, error: String)?
 
     package var claims: [ClaimID] { jobs.map(\.claim) }
 }
@@ -36,6 +36,13 @@ struct ClaimRow: Sendable {
     let worker, poll: Int64
     let status: String
     let kind: Int64
+    let refusedSubsystem, refusedKey, refusal: String?
+
+    /// See ``PullAnswer/refused``.
+    var refused: (job: JobIdentity, error: String)? {
+        guard let refusedSubsystem, let refusedKey, let refusal else { return nil }
+        return (JobIdentity(subsystem: refusedSubsystem, key: refusedKey), refusal)
+    }
 }
 
 /// A worker whose claim waits for a job.
@@ -143,50 +150,31 @@ extension FleetStore {
         case singly
     }
 
+    /// - Parameter requests: of different workers.
+    /// - Returns: an answer for each request that is not refused.
     private func claim(_ requests: [PullRequest], _ plugins: PullPlugins, _ way: ClaimWay) async throws
         -> [PullAnswer?]
     {
         let callers = requests.map(\.caller)
+        let isSingly = if case .singly = way { true } else { false }
         var claim: PostgresQuery<[ClaimRow]> = SQL.pullClaim(
             principals: callers.map(\.credential.hash), scopes: callers.map(\.credential.scopeLines),
             workers: callers.map(\.owner.worker), epochs: callers.map(\.owner.epoch), requests: requests.map(\.id),
-            polls: requests.map(\.poll), jobsMax: requests.map(\.jobsMax), choosers: plugins.chooserSettings)
-        var refusal = PostgresQuery<[String]>.skipped([])
-        switch way {
-        case .alone: break
-        case .shared(let deliveries):
+            polls: requests.map(\.poll), jobsMax: requests.map(\.jobsMax), choosers: plugins.chooserSettings,
+            isSingly: isSingly)
+        if case .shared(let deliveries) = way {
             claim = claim.after(SQL.pullShared())
             if !deliveries.isEmpty { claim = Self.settling(deliveries, isShared: true).commit(then: claim).map(\.1) }
-        case .singly: (claim, refusal) = (claim.after(SQL.pullSingly()), SQL.pullRefused())
         }
-        let (parts, answers) = try await refusable(Self.answering(requests, plugins, after: claim.and(refusal)))
-        guard parts.count == 3 else { return answers }
-        return answers.map { answer in
-            var answer = answer
-            answer?.refused = (JobIdentity(subsystem: parts[0], key: parts[1]), parts[2])
-            return answer
-        }
-    }
-
-    /// Commits a claim, and reads its jobs. That is a second transaction, so that a process that stops reading a large answer does not
-    /// keep the backlog locked.
-    ///
-    /// - Parameter requests: of different workers.
-    /// - Returns: the rest of the claim's answer, and an answer for each request that it has not refused.
-    static func answering<Rest>(
-        _ requests: [PullRequest], _ plugins: PullPlugins, after claim: PostgresQuery<([ClaimRow], Rest)>
-    ) -> PostgresQuery<(Rest, [PullAnswer?])> {
-        if requests.isEmpty { return claim.map { ($0.1, []) } }
-        return claim.commit(then: claimedJobs(requests.map { ($0.caller, $0.id) }, plugins)).map { claimed, jobs in
-            let rows = Dictionary(claimed.0.map { ($0.worker, $0) }) { first, _ in first }
-            let answers = zip(requests, jobs).map { request, jobs in
-                rows[request.caller.owner.worker].map {
-                    PullAnswer(
-                        poll: $0.poll, status: $0.status, jobs: jobs,
-                        worker: WaitingWorker(id: $0.worker, kind: $0.kind))
-                }
-            }
-            return (claimed.1, answers)
+        // We read the jobs in a second transaction, so that a process that stops reading a large answer does not keep the backlog locked.
+        let reading = Self.claimedJobs(requests.map { ($0.caller, $0.id) }, plugins)
+        let (claimed, jobs) = try await refusable(claim.commit(then: reading))
+        let rows = Dictionary(claimed.map { ($0.worker, $0) }) { first, _ in first }
+        return zip(requests, jobs).map { request, own -> PullAnswer? in
+            guard let row = rows[request.caller.owner.worker] else { return nil }
+            return PullAnswer(
+                poll: row.poll, status: row.status, jobs: own, worker: WaitingWorker(id: row.worker, kind: row.kind),
+                refused: row.refused)
         }
     }
 

@@ -133,7 +133,7 @@ begin
                 order by priority desc, since, turn
             ) ranked
             where (select finished_at is null and coalesce(deadline_at > now(), true)
-                from gaia.job where subsystem = 'session' and key = (task).key)
+                from gaia.job_by_key('session', (task).key) job, gaia.job_deadline_of(job.subsystem, job.key))
             limit tasks_max);
         limited := '{}';
         if has_limits then
@@ -274,10 +274,10 @@ end $$;
 --
 -- The order is: priority, rank, age. The rank is 0 for the session's own lesson, 1 for the lessons of its hours, and 2 for others. A task
 -- that no session prefers gets the rank 0 after `affinity_wait`, so it cannot starve.
-create or replace function gaia.choose_task(the_worker bigint, has_limits boolean) returns text
+create or replace function gaia.choose_task(the_worker bigint, has_limits boolean, settings jsonb) returns text
 language plpgsql as $$
 declare
-    affinity_wait constant interval := gaia.from_ms((gaia.chooser_settings('session') ->> 'affinity_wait_ms')::float8);
+    affinity_wait constant interval := gaia.from_ms((settings ->> 'affinity_wait_ms')::float8);
     caller constant gaia.free_session := (select session from gaia.free_session session where id = the_worker);
     heads constant gaia.ready_task[] := array(select head from gaia.task_heads() head);
     reserving constant gaia.ready_task[] := gaia.reserving_tasks(heads, has_limits);
