@@ -68,7 +68,6 @@ create or replace view fixture.timer (name, relation, time_column, named_by) as 
     ('instance changed',      'gaia.instance',         'since',           'name'),
     ('instance renewed',      'gaia.instance',         'renewed_at',      'name'),
     ('pull worker busy',      'gaia.pull_worker',      'busy_until',      'worker'),
-    ('publication began',     'gaia.pull_publication', 'at',              'subsystem'),
     ('task entered',          'gaia.ready_task',       'since',           'key'),
     ('task ready',            'gaia.ready_task',       'ready_at',        'key'),
     ('alert created',         'usability.alert',       'created_at',      'class'),

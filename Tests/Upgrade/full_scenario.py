@@ -20,10 +20,9 @@ from scenario import MONTH, Scenario, claim
 KINDS = {"step", "sleep", "signal", "call", "all", "first"}
 STATES = {"running", "started", "retrying", "waiting", "succeeded", "failed", "timed-out", "withdrawn", "again", "skipped"}
 STATES |= {"erased", "unstorable", "removed"}
-# An operation leaves the first two only for a moment. The others need a browser, HAProxy and a client of live events.
+# An operation leaves the first only for a moment. The others need a browser, HAProxy and a client of live events.
 ROWS_WITHOUT_OPERATION = """
     insert into gaia.decoding (name, worker) values (repeat('0', 128), 1);
-    insert into gaia.pull_publication (id, subsystem, keys) values (gen_random_uuid(), 'shop', '{paid}');
     insert into gaia.live_stream (base, witness_offset, witness) values (0, 0, '{}') on conflict do nothing;
     insert into gaia.browser_sign_in (name, origins, expires_at, content)
     values ('shop', '{https://shop.example.org}', now() + interval '1 day', '{}');

@@ -272,13 +272,14 @@ end $$;
 
 -- Lets the function in gaia.subsystem.chooser choose one job for a worker. `lowest_pass` is null if it has chosen none.
 --
--- The chooser gets the worker's id and `has_limits`, and returns the key of a ready job, or null. It must respect the limits of subjects,
--- and decides itself what priorities mean. We do not move the lane's `head` here, so the chooser's feature must call gaia.advance_lane.
+-- The chooser gets the worker's id, `has_limits` and `settings`, and returns the key of a ready job, or null. It must respect the limits of
+-- subjects, and decides itself what priorities mean. We do not move the lane's `head` here, so its feature must call gaia.advance_lane.
 create or replace function gaia.ask_chooser(
-    clock gaia.backlog_clock, chooser text, the_worker bigint, has_limits boolean, out keys text[], out lowest_pass double precision)
+    clock gaia.backlog_clock, chooser text, the_worker bigint, has_limits boolean, settings jsonb,
+    out keys text[], out lowest_pass double precision)
 language plpgsql as $$
 begin
-    execute format('select array_remove(array[gaia.%I($1, $2)], null)', chooser) into keys using the_worker, has_limits;
+    execute format('select array_remove(array[gaia.%I($1, $2, $3)], null)', chooser) into keys using the_worker, has_limits, settings;
     lowest_pass := case when keys <> '{}' then clock.pass end;
 end $$;
 
@@ -324,10 +325,11 @@ begin
 end $$;
 
 -- Does the work of gaia.pick, for a caller that has called gaia.wake_backlog. Get a new `clock` from gaia.lock_backlog for each call.
+-- - chooser_settings: for gaia.ask_chooser.
 -- - opens_at: when a limit lets more jobs start, or now if jobs may be left. Null if no time is known.
 create or replace function gaia.pick_ready(
     clock gaia.backlog_clock, types text[], workers bigint[], epochs integer[], requests text[], wanted integer[], lacks text[],
-    alone boolean, out keys text[], out opens_at timestamptz)
+    alone boolean, chooser_settings jsonb default null, out keys text[], out opens_at timestamptz)
 language plpgsql as $$
 declare
     the_subsystem constant text := clock.subsystem;
@@ -371,7 +373,7 @@ begin
         exit when open.types is null;
         if the_chooser is not null then
             exit when clock_timestamp() > stop_at;
-            chosen := gaia.ask_chooser(clock, the_chooser, workers[1], has_limits);
+            chosen := gaia.ask_chooser(clock, the_chooser, workers[1], has_limits, chooser_settings);
         elsif is_fair or has_limits then
             chosen := gaia.choose_jobs(clock, open.types, lacks, open.rooms, room - taken, alone is false, has_limits);
         else

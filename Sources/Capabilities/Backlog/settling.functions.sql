@@ -112,32 +112,6 @@ begin
     end if;
 end $$;
 
--- Like gaia.settle, for jobs that this transaction has made 'succeeded'. The caller must see to it that their results are published.
--- Most rows can simply be deleted, without reading their jobs. `state || ''` keeps PostgreSQL from choosing an index by the state.
-create or replace function gaia.settle_succeeded(the_subsystem text, keys text[]) returns void
-language plpgsql as $$
-declare
-    clock constant gaia.backlog_clock := gaia.lock_backlog(the_subsystem);
-    freed record;
-begin
-    with deleted as (
-        delete from gaia.backlog
-        where key = any (keys) and subsystem = the_subsystem and state || '' = 'taken' and num_nonnulls(group_name, limit_name) = 0
-        returning subject, priority, taken_at
-    )
-    select coalesce(sum(count), 0) as jobs, array_agg(subject) as subjects, array_agg(priority) as priorities,
-        array_agg(taken_at) as starts, array_agg(now()) as ends, array_agg(count) as counts
-    into freed
-    from (select subject, priority, taken_at, count(*) from deleted group by subject, priority, taken_at) alike;
-    if freed.jobs > 0 then
-        perform gaia.charge(clock, freed.subjects, freed.priorities, freed.starts, freed.ends, freed.counts);
-    end if;
-    if freed.jobs < cardinality(keys) then
-        perform gaia.settle(the_subsystem, array_agg(entry.key), array_agg(taken_at), true)
-        from unnest(keys) as given (key), gaia.backlog_by_key(the_subsystem, given.key) entry;
-    end if;
-end $$;
-
 -- Puts back jobs that a worker has picked but cannot run, because it lacks one of their roots. Each job keeps its turn, and moves to a lane
 -- that such workers skip. So this happens once for a job, however long it waits. A repeated call is harmless.
 -- - root_lists: for each job its roots, with commas between them.
@@ -161,16 +135,14 @@ end $$;
 
 -- Adds the run time of ended deliveries to their subjects' used slot time (`pass`), and reopens lanes that waited for a job to end. We
 -- never put a subject more than ten minutes of slot time ahead of the others, so a jump of the clock cannot starve it for long.
--- - counts: how many deliveries each element stands for. Null if each stands for one.
 create or replace function gaia.charge(
-    clock gaia.backlog_clock, subjects text[], priorities smallint[], starts timestamptz[], ends timestamptz[],
-    counts bigint[] default null) returns void
+    clock gaia.backlog_clock, subjects text[], priorities smallint[], starts timestamptz[], ends timestamptz[]) returns void
 language plpgsql as $$
 begin
     with used as materialized (
         select subject, gaia.weight_of(clock.subsystem, subject) as weight,
-            array_agg(priority) as priorities, array_agg(started) as starts, array_agg(ended) as ends, array_agg(count) as counts
-        from unnest(subjects, priorities, starts, ends, counts) as delivery (subject, priority, started, ended, count)
+            array_agg(priority) as priorities, array_agg(started) as starts, array_agg(ended) as ends
+        from unnest(subjects, priorities, starts, ends) as delivery (subject, priority, started, ended)
         group by subject
     ), charged as materialized (
         select row_id, least(pass + seconds / weight, greatest(pass, clock.pass) + 600 / weight) as pass
@@ -183,8 +155,8 @@ begin
         ) lane
         cross join lateral (
             -- A pick counts a job as running until it is settled, so it may have charged too much. Negative seconds then refund that time.
-            select coalesce(date_part('epoch', sum((ended - greatest(started, lane.charged_at)) * coalesce(count, 1))), 0) as seconds
-            from unnest(used.priorities, used.starts, used.ends, used.counts) as delivery (priority, started, ended, count)
+            select coalesce(date_part('epoch', sum(ended - greatest(started, lane.charged_at))), 0) as seconds
+            from unnest(used.priorities, used.starts, used.ends) as delivery (priority, started, ended)
             where delivery.priority = lane.priority
         ) uncharged
         -- To save writes, skip an empty lane whose `pass` would change by less than 0.1 s. With many subjects, most lanes are empty by now.

@@ -126,12 +126,6 @@ package struct PullLedger: Sendable {
             }
         let report = PullReport(
             verb.flatMap(PullVerb.init) ?? usual, [PulledOutcome(claim, outcome, note: note)], by: caller)
-        let successes = try await store.succeed([PullExchange(report)])
-        if let receipt = successes.answers[0]?.receipts[0] {
-            try await store.publishResults(of: [claim.identity])
-            try await store.notePublished([successes.publication])
-            return receipt.state
-        }
         let receipt = try await store.complete(report, retryAgeMax: RetryPolicy.ageDefault)[0]
         if let delivery = receipt.delivery(isPublished: false, verb: report.verb) {
             try await store.settle(pulled: [delivery])
