@@ -18,6 +18,7 @@ def create_schemas(connection: psycopg.Connection, sources: Path) -> None:
     migration = read_statements(next(sources.rglob("migration.queries.sql")))
     connection.execute(next(statement.text for statement in migration if statement.name == "migrationBegin").encode())
     scripts = [script for target in sources.glob("*/*") for script in schema_scripts(target, sources)]
+    connection.execute("set local check_function_bodies = off")
     # A feature can build on another one. So we repeat a script that has failed, as long as others succeed.
     while scripts:
         failures = [(script, error) for script in scripts if (error := apply(connection, script))]
@@ -25,6 +26,22 @@ def create_schemas(connection: psycopg.Connection, sources: Path) -> None:
             raise Mistake(max(failures, key=lambda failure: len(failure[0]))[1])
         scripts = [script for script, _ in failures]
     connection.execute((Path(__file__).parent / "stand-ins.sql").read_bytes())
+    check_functions(connection)
+
+
+def check_functions(connection: psycopg.Connection) -> None:
+    """A function can call one that is defined later, so we can check their bodies only at the end."""
+    connection.execute("set local check_function_bodies = on")
+    functions = connection.execute(
+        """select pg_proc.oid, pg_proc.oid::regproc::text, lanvalidator::regproc::text
+        from pg_proc join pg_language on pg_language.oid = prolang
+        where lanname in ('sql', 'plpgsql') and pronamespace::regnamespace::text not in ('pg_catalog', 'information_schema')"""
+    ).fetchall()
+    for oid, name, validator in functions:
+        try:
+            connection.execute(f"select {validator}({oid})".encode())
+        except psycopg.Error as error:
+            raise Mistake(f"{name}: error: {error}") from error
 
 
 def schema_scripts(target: Path, sources: Path) -> list[list[tuple[Path, str]]]:
