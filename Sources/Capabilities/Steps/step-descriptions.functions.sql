@@ -37,13 +37,10 @@ language sql stable as $$
     from gaia.job_steps_of(the_subsystem, the_key) recorded
 $$;
 
--- Lists the jobs that have been winding down or waiting for their children for more than 15 minutes, the oldest first. An indeterminate
--- job is left out, because it has its own alarm.
-create or replace function gaia.slow_endings(at_most bigint)
-returns table (subsystem text, key text, since timestamptz, is_undoing boolean)
+-- Returns the subsystem of each job that `SQL.slowEndings` counts.
+create or replace function gaia.slow_endings(at_most bigint) returns table (subsystem text)
 language sql stable as $$
-    select subsystem, key, ending_since, ending > 'stopping'
-    from (select * from gaia.job_steps where ending_since < now() - interval '15 minutes' order by ending_since offset 0) slow
-    where (select finished_at is null from gaia.job_by_key(slow.subsystem, slow.key))
+    select subsystem from gaia.job_steps slow
+    where ending_since < now() - interval '15 minutes' and (select finished_at is null from gaia.job_by_key(slow.subsystem, slow.key))
     order by ending_since limit at_most
 $$;

@@ -20,18 +20,19 @@ create table chaos.transition (
 create index on chaos.transition (key) where old_state is null;
 
 create function chaos.note_transition() returns trigger language plpgsql as $$
+declare
+    is_new boolean := false;
 begin
     -- The general claim stores a new job as 'queued', and claims it at once. Nobody else sees that state, and the checks would take it
     -- for a start even if the claim cancels the job. So we record both changes as one, like the short claim's.
     if old.state = 'queued' and old.created_at = now() and old.claimed_at is null and new.claimed_at is not null then
         delete from chaos.transition where key = new.key and old_state is null and new_state = 'queued' and at >= now();
-        if found then
-            old := null;
-        end if;
+        is_new := found;
     end if;
     insert into chaos.transition (at, key, old_state, new_state, old_token, new_token, worker, epoch, stolen, application, error)
     values (
-        clock_timestamp(), new.key, old.state, new.state, old.token, new.token, new.worker, new.epoch,
+        clock_timestamp(), new.key, case when not is_new then old.state end, new.state, case when not is_new then old.token end,
+        new.token, new.worker, new.epoch,
         coalesce(
             old.state = 'running'
                 and (new.token > old.token and (old.worker, old.epoch) <> (new.worker, new.epoch)
@@ -41,7 +42,7 @@ begin
                     select from gaia.worker w
                     where w.id = old.worker and w.epoch = old.epoch and w.state <> 'gone'),
             false),
-        current_setting('application_name'), case when new.errors <> old.errors then (gaia.last_error(new.errors)).code end);
+        current_setting('application_name'), case when not is_new and new.errors <> old.errors then (gaia.last_error(new.errors)).code end);
     return null;
 end $$;
 

@@ -346,7 +346,7 @@ begin
         update usability.upkeep set review_key = 'review-' || gen_random_uuid(), review_due_at = coalesce(review_due_at, now())
         returning * into upkeep;
         perform gaia.enqueue_known(
-            'usability.review.v1', jsonb_build_object('at', now()), upkeep.review_key, backoff => 'fixed 10s');
+            'usability.review.v1', jsonb_build_object('at', now()), upkeep.review_key, options => '{"backoff": "fixed 10s"}');
     end if;
     -- An application can keep usability.lock_alerts in an open transaction. Then this is left to the next tick.
     if pg_try_advisory_xact_lock(x'47414955'::int, 2) then

@@ -11,16 +11,6 @@ create or replace recursive view gaia.job_subsystem (name) as
 create or replace function gaia.names_job(names text[], type text, subsystem text) returns boolean
 language sql immutable as $$ select '*' = any (names) or type = any (names) or subsystem = any (names) $$;
 
--- Returns the type and subject of the job whose result a step has copied. These two decide who can read the copy. If that job was deleted,
--- or a newer job has its key, we no longer know its type, and return the name of the subsystem instead.
-create or replace function gaia.source_of(the_subsystem text, the_key text, copied_at timestamptz, out type text, out subject text)
-language plpgsql stable as $$
-begin
-    select job.type, job.subject into type, subject from gaia.job_by_key(the_subsystem, the_key) job
-    where created_at <= coalesce(copied_at, 'infinity');
-    type := coalesce(type, the_subsystem);
-end $$;
-
 -- Checks access to a result that was copied from another job. Returns null if `readable` covers that job's type, and otherwise the type.
 create or replace function gaia.unreadable_type(readable text[], the_subsystem text, the_key text, copied_at timestamptz) returns text
 language sql stable as $$
