@@ -45,7 +45,6 @@ extension Schema {
         let functions = [
             "set local check_function_bodies = off;",
             Text.values_functions_sql,
-            Text.nesting_functions_sql,
             Text.notifying_functions_sql,
             Text.timeline_functions_sql,
             Text.leases_functions_sql,
@@ -154,13 +153,12 @@ extension Schema {
             Text.dropping_functions_sql,
             Text.inspection_functions_sql,
             Text.search_functions_sql,
-            Text.door_functions_sql,
-            Text.door_retention_functions_sql,
-            Text.door_steps_functions_sql,
-            Text.door_options_functions_sql,
-            Text.door_workflows_functions_sql,
-            Text.door_backlog_functions_sql,
-            Text.door_readers_functions_sql,
+            Text.door_store_functions_sql,
+            Text.door_describe_functions_sql,
+            Text.door_start_functions_sql,
+            Text.door_end_functions_sql,
+            Text.door_restart_functions_sql,
+            Text.door_erase_functions_sql,
             Text.rights_functions_sql,
             Text.counters_functions_sql,
             "set local check_function_bodies = on;",
@@ -174,8 +172,10 @@ extension Schema {
             Text.migration_7_jobs_sql,
             Text.migration_8_origins_sql,
             Text.migration_9_declarations_sql,
+            Text.migration_10_narrow_jobs_sql,
         ]
         return Schema(
-            name: "engine", tables: tables.joined(separator: "\n"), migrations: migrations, functions: functions)
+            name: "engine", tables: tables.joined(separator: "\n"), migrations: migrations, firstRollingVersion: 10,
+            functions: functions)
     }()
 }

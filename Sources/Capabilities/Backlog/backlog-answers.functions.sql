@@ -1,4 +1,4 @@
--- What the backlog answers when the door asks about a job: see door.functions.sql.
+-- What the backlog answers when the door asks about a job: see Door.swift.
 
 create or replace function gaia.job_order_of(the_subsystem text, the_key text) returns setof gaia.job_order
 language sql stable as $$
@@ -17,13 +17,13 @@ begin
     from unnest(jobs) where options ?| '{priority,group,debounce_ms}';
 end $$;
 
-create or replace function gaia.order_options(job gaia.job) returns table (options jsonb)
+create or replace function gaia.order_options(the_subsystem text, the_key text) returns table (options jsonb)
 language sql stable as $$
     select coalesce((
         select jsonb_build_object(
             'priority', nullif(priority, 0), 'group', group_name, 'group_failure', case when group_skips then 'skip' end,
             'debounce_ms', gaia.to_ms(debounce), 'debounce_max_ms', gaia.to_ms(debounce_max))
-        from gaia.job_order where key = job.key and subsystem = job.subsystem), '{}')
+        from gaia.job_order where key = the_key and subsystem = the_subsystem), '{}')
 $$;
 
 -- Whether this worker and epoch may claim a job. If the job is in the backlog or has a group, they must have picked it.

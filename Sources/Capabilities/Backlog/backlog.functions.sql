@@ -114,7 +114,8 @@ begin
                     as is_cancelled
             from gaia.job left join lateral (
                 select priority, group_name, debounce, undo_reason, cancel_reason
-                from gaia.job_order_of(job.subsystem, job.key), gaia.terms_of_start(job) where not job.is_plain offset 0) attached on true
+                from gaia.job_order_of(job.subsystem, job.key), gaia.terms_of_start(job.subsystem, job.key)
+                where not job.is_plain offset 0) attached on true
             where job.ctid = given.row_id
             offset 0
         ) job
@@ -172,7 +173,7 @@ begin
     if entered.cancelled <> '{}' then
         perform gaia.cancel(the_subsystem, given.key, coalesce(
             (select reason from gaia.cancellation_by_key(the_subsystem, given.key)),
-            (select cancel_reason from gaia.job_by_key(the_subsystem, given.key) job, gaia.terms_of_start(job))), false)
+            (select cancel_reason from gaia.job_by_key(the_subsystem, given.key) job, gaia.terms_of_start(job.subsystem, job.key))), false)
         from unnest(entered.cancelled) as given (key);
     end if;
     if entered.debounced is not null then

@@ -1,8 +1,8 @@
 -- How the jobs that were picked for remote workers are claimed. Such a worker has no delivery, so its row in the backlog names the owner.
 
 -- About how much a remote worker gets for a job. There is always one row. Use it in `from`, where PostgreSQL inlines it.
-create or replace function gaia.claim_bytes(job gaia.job) returns table (bytes bigint)
-language sql stable as $$ select octet_length(job.payload) + bytes from gaia.recorded_bytes(job) $$;
+create or replace function gaia.claim_bytes(the_subsystem text, the_key text, payload text) returns table (bytes bigint)
+language sql stable as $$ select octet_length(payload) + bytes from gaia.recorded_bytes(the_subsystem, the_key) $$;
 
 -- Discards those of these locked jobs whose senders lack a grant: see gaia.discard_ungranted. Returns whether there was one.
 create or replace function gaia.discard_ungranted_picks(the_subsystem text, keys text[]) returns boolean
@@ -14,7 +14,7 @@ begin
             else gaia.discard_ungranted(job, array_remove(array[declared.schema, owner.types ->> job.type], null)) end)
         from unnest(keys) as marked (key)
         cross join gaia.job_by_key(the_subsystem, marked.key) job
-        cross join gaia.terms_of_start(job) terms
+        cross join gaia.terms_of_start(job.subsystem, job.key) terms
         cross join gaia.backlog_by_key(the_subsystem, marked.key) entry
         cross join lateral (select types from gaia.worker where id = entry.worker offset 0) owner
         left join lateral (select schema from gaia.job_type where name = job.type offset 0) declared on true) is true;
@@ -52,7 +52,7 @@ begin
         select release, types from gaia.worker where id = entry.worker and epoch = entry.epoch and state <> 'gone' offset 0) owner
     cross join lateral (
         select key, is_own, bytes, state <> 'running' and coalesce(sender, producer) ^@ any (array['gaia http ', 'sql ']) as needs_grants
-        from gaia.job, gaia.claim_bytes(job),
+        from gaia.job, gaia.claim_bytes(job.subsystem, job.key, job.payload),
             lateral (select state = 'running' and worker = entry.worker and epoch = entry.epoch) claim (is_own)
         where job.ctid = given.place and (is_own or gaia.is_takeable(job))
         offset 0) job

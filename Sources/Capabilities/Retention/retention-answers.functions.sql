@@ -1,4 +1,4 @@
--- What retention answers when the door asks about a job: see door.functions.sql.
+-- What retention answers when the door asks about a job: see Door.swift.
 
 -- Corrects the time of a filed job if its new state has a different one, or if it has ended and no time runs for it yet.
 create or replace function gaia.refile_job(job gaia.job) returns void

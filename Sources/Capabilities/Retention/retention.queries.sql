@@ -131,6 +131,13 @@ with now_leading as (
         select ctid from gaia.noted_key
         where reason collate "C" = 'used' and noted_at < now() - interval '30 days' and exists (select from now_leading)
         order by noted_at limit 200000 for update skip locked))
+), asked_keys as (
+    -- A process that dies while a client waits for a job leaves its note behind. No wait takes this long.
+    delete from gaia.noted_key
+    where ctid = any (array(
+        select ctid from gaia.noted_key
+        where reason collate "C" = 'asked' and noted_at < now() - interval '1 day' and exists (select from now_leading)
+        for update skip locked))
 ), actions as (
     delete from gaia.operator_action where at < now() - interval '90 days' and exists (select from now_leading)
 ), requests as (

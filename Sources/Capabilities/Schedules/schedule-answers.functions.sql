@@ -1,4 +1,4 @@
--- What schedules answer when the door asks: see door.functions.sql.
+-- What schedules answer when the door asks: see Door.swift.
 
 -- Reads the time from a cron job's key, such as 'cron/backup/2026-05-01T03:00Z'. Null for other keys, or if the schedule does not exist.
 create or replace function gaia.tick_of(the_subsystem text, the_key text) returns timestamptz

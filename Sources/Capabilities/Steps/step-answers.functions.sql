@@ -1,4 +1,4 @@
--- What steps answer when the door asks about a job: see door.functions.sql.
+-- What steps answer when the door asks about a job: see Door.swift.
 
 -- Returns the error for a step that has begun, has no result and must not be repeated. Returns null if the job has no such step.
 create or replace function gaia.interrupted_step(the_subsystem text, the_key text) returns jsonb
@@ -27,8 +27,20 @@ end $$;
 create or replace function gaia.has_skipped_step(job gaia.job) returns boolean
 language sql stable as $$
     select job.state = 'indeterminate' and ((gaia.last_error(job.errors)).code in ('step.skipped', 'step.undecodable')) is true
-        and (select ending is null and steps > 0 and steps_started = 0 from gaia.job_steps_of(job.subsystem, job.key))
+        and gaia.has_only_settled_steps(job.subsystem, job.key)
 $$;
+
+create or replace function gaia.has_only_settled_steps(the_subsystem text, the_key text) returns boolean
+language plpgsql stable as $$
+begin
+    return (select ending is null and steps > 0 and steps_started = 0 from gaia.job_steps_of(the_subsystem, the_key));
+end $$;
+
+create or replace function gaia.has_steps(the_subsystem text, the_key text) returns boolean
+language plpgsql stable as $$
+begin
+    return (select steps > 0 from gaia.job_steps_of(the_subsystem, the_key));
+end $$;
 
 -- Whether a job has failed or was interrupted in a step, and keeps something that it must undo if it is given up.
 create or replace function gaia.has_failed_with_undos(job gaia.job) returns boolean
@@ -123,7 +135,7 @@ begin
     insert into gaia.wake (subsystem, key) select subsystem, key from resumed;
 end $$;
 
--- Removes the texts of an erased job from its steps, its signals, the error that it will end with, and the steps that have called it.
+-- Removes the texts of an erased job from its steps, its signals, and the steps that have called it.
 create or replace function gaia.erase_steps(job gaia.job) returns void
 language plpgsql as $$
 begin
@@ -132,17 +144,23 @@ begin
     update gaia.step set output = gaia.erased_output(state, output)
     where key = job.key and subsystem = job.subsystem and output <> gaia.erased_output(state, output) and kind not in ('all', 'first');
     update gaia.signal set payload = null where key = job.key and subsystem = job.subsystem and payload <> 'null';
-    update gaia.job_steps set ending_error = gaia.without_message(ending_error)
-    where key = job.key and subsystem = job.subsystem and ending_error <> gaia.without_message(ending_error);
     if (select is_called from gaia.job_family_of(job.subsystem, job.key)) then
         update gaia.step set output = gaia.erased_output(state, output)
         where child_key = job.key and child_subsystem = job.subsystem and output <> gaia.erased_output(state, output);
     end if;
 end $$;
 
--- The only person that a locked job was for is erased. The job is cancelled at once, whatever end was decided before.
-create or replace function gaia.erase_ending(job gaia.job) returns void
-language sql as $$ select gaia.close_ending(job.subsystem, job.key, 'cancelled') $$;
+-- A person is erased from a locked job. With `is_complete`, the job is cancelled at once, whatever end was decided before.
+create or replace function gaia.erase_ending(job gaia.job, is_complete boolean) returns void
+language plpgsql as $$
+begin
+    if is_complete then
+        perform gaia.close_ending(job.subsystem, job.key, 'cancelled');
+    else
+        update gaia.job_steps set ending_error = gaia.without_message(ending_error)
+        where key = job.key and subsystem = job.subsystem and ending_error is not null;
+    end if;
+end $$;
 
 -- Deletes the steps of deleted jobs.
 create or replace function gaia.delete_steps(the_subsystem text, keys text[]) returns void

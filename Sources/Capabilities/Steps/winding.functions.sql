@@ -33,7 +33,10 @@ begin
         summary.ends_as := case when drops then 'dropped' else new_state end;
         summary.ending_error := noted;
     end if;
-    -- The trigger job_changed reads this row when the job's state changes, and blanks the error of an erased job. So we write it first.
+    if locked.erased and locked.state = 'running' then
+        summary.ending_error := gaia.without_message(summary.ending_error);
+    end if;
+    -- The trigger job_changed reads this row when the job's state changes. So we write it first.
     insert into gaia.job_steps (subsystem, key, ending, ends_as, ending_error, ending_since, deferred_token)
     values (
         locked.subsystem, locked.key, summary.ending, summary.ends_as, summary.ending_error, coalesce(summary.ending_since, now()),

@@ -63,7 +63,7 @@ declare
     held_keys pg_catalog.text[];
 begin
     select run, is_cleanup or is_undoing as is_cleanup, is_undoing into inherited
-    from gaia.job_family_of(parent.subsystem, parent.key), gaia.ending_of(parent);
+    from gaia.job_family_of(parent.subsystem, parent.key), gaia.ending_of(parent.subsystem, parent.key);
     is_held := not (is_call or inherited.is_undoing);
     -- `after` can name a child that the handler enqueues later. The child of an earlier job with the parent's key must not stand in for it.
     if after <> '[]' then

@@ -1,4 +1,4 @@
--- What workflows answer when the door asks about runs: see door.functions.sql.
+-- What workflows answer when the door asks about runs: see Door.swift.
 
 -- Whether a run was cancelled at or after this time, and is still cancelled.
 create or replace function gaia.is_any_run_cancelled(since timestamptz) returns boolean

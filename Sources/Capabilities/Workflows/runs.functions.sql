@@ -87,7 +87,7 @@ begin
     select gaia.run_cancel_reason(run, is_cleanup) as reason, is_child into family from gaia.job_family_of(locked.subsystem, locked.key);
     if family.reason is null then
         return false;
-    elsif (select ends_as is not null from gaia.ending_of(locked)) or family.is_child and gaia.spare_job(locked) then
+    elsif (select ends_as is not null from gaia.ending_of(locked.subsystem, locked.key)) or family.is_child and gaia.spare_job(locked) then
         return false;
     end if;
     perform gaia.cancel_at_once(locked.subsystem, locked.key, family.reason);

@@ -125,7 +125,8 @@ language sql stable as $$
         -- `can_wait` includes a job whose dependencies were met but that has not started yet. We can still make it wait again.
         select waits_for = 'jobs' as is_waiting,
             waits_for = 'jobs'
-                or not gaia.has_begun(job) and finished_at is null and (select ends_as is null from gaia.ending_of(job)) as can_wait
+                or not gaia.has_begun(job) and finished_at is null
+                    and (select ends_as is null from gaia.ending_of(job.subsystem, job.key)) as can_wait
         from gaia.job_by_key(dependency.subsystem, dependency.key) job
     ) dependent on true
     left join lateral (

@@ -1,4 +1,4 @@
--- What workflows answer when the door asks about a job: see door.functions.sql.
+-- What workflows answer when the door asks about a job: see Door.swift.
 
 -- Stores the runs of new jobs. If a job's run is cancelled, we cannot cancel the job yet: this transaction may still make it a clean-up
 -- job, which must run anyway. So we ask the leader to decide after the commit.
@@ -15,8 +15,8 @@ begin
     where case when gaia.run_cancel_reason(run, false) is not null then gaia.is_unfinished(subsystem, key) end;
 end $$;
 
-create or replace function gaia.family_options(job gaia.job) returns table (options jsonb)
-language sql stable as $$ select jsonb_build_object('run', run) from gaia.job_family_of(job.subsystem, job.key) $$;
+create or replace function gaia.family_options(the_subsystem text, the_key text) returns table (options jsonb)
+language sql stable as $$ select jsonb_build_object('run', run) from gaia.job_family_of(the_subsystem, the_key) $$;
 
 -- Whether a job has a parent that has not named a subject for it. Release 0.1.0 did not set has_own_subject. For its children, a parent
 -- with another subject shows that one was named.

@@ -77,7 +77,7 @@ where subsystem = @subsystem and key = @key and token = @token and state = 'runn
 select state, case when state = 'scheduled' and waits_for = 'step' and ends_as is null then gaia.end_job(
         subsystem, key, 'discarded', gaia.new_error('permanent', @code, @message) || jsonb_build_object('attempt', attempt)
     ) end as has_ended
-from gaia.job_by_key(@subsystem, @key) job, gaia.ending_of(job)
+from gaia.job_by_key(@subsystem, @key) job, gaia.ending_of(job.subsystem, job.key)
 where token = @token;
 
 -- name: lockClaims :count

@@ -12,7 +12,7 @@ select job.subsystem, job.key, requests.reason
 from requests, gaia.job_by_key(requests.subsystem, requests.key) job
 -- Erasing a person marks a job as cancelled while its handler still runs. The worker must stop that handler too.
 where (job.state = 'running' or job.state = 'cancelled' and job.erased) and job.worker = @worker and job.epoch = @epoch
-  and (job.is_plain or not (select is_undoing from gaia.ending_of(job)));
+  and (job.is_plain or not (select is_undoing from gaia.ending_of(job.subsystem, job.key)));
 
 -- name: cancelWaiting :count
 -- Cancels paused or delayed jobs that have an open request to cancel them. Such a request came before the job was stored, or while an
@@ -28,7 +28,7 @@ with waiting as materialized (
             or state = 'running' and not is_plain and gaia.is_takeable(job) and gaia.waits_for_pick(job.subsystem, job.key))
           and (not_before > now() or exists (select from gaia.pause where scope in ('*', job.subsystem, job.type)))
           -- We can miss an end that was decided after this statement began. gaia.cancel checks that again, when we have the lock.
-          and (is_plain or (select ends_as is null from gaia.ending_of(job)))
+          and (is_plain or (select ends_as is null from gaia.ending_of(job.subsystem, job.key)))
         for no key update skip locked
     ) locked
     where requested_at > now() - gaia.from_ms(@search_time_ms::int8) and not ended_job

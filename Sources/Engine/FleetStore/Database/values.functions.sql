@@ -70,3 +70,7 @@ language sql immutable as $$
         else regexp_replace(
             payload, '\\u0000|\\ud[89ab]\w\w(?!\\ud[c-f])|(?<!\\ud[89ab]..)\\ud[c-f]\w\w', '\\ufffd', 'gi') end::json
 $$;
+
+-- Whether JSON nests deeper than 100 levels (`CanonicalJSON.depthMax`). We must not store such JSON, because workers refuse to parse it.
+create or replace function gaia.is_too_deep(value jsonb) returns boolean
+language sql immutable as $$ select value @? 'strict $.**{100} ? (@.type() == "array" || @.type() == "object")' $$;

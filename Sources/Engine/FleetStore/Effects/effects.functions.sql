@@ -33,7 +33,7 @@ begin
 
     if not new.is_plain then
         perform gaia.state_changed(old, new);
-        is_ending := (select ends_as is not null from gaia.ending_of(new));
+        is_ending := (select ends_as is not null from gaia.ending_of(new.subsystem, new.key));
     end if;
     if new.state in ('discarded', 'indeterminate') or old.state = 'indeterminate' or is_ending then
         perform gaia.note_failure(new, old.state, is_ending);

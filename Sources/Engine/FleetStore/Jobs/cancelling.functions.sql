@@ -26,7 +26,7 @@ begin
     update gaia.cancellation request set has_others = true
     where is_decision and request.subsystem = the_subsystem and request.key = the_key and request.bulk_action is not null;
     if not locked.is_plain then
-        select ending.ends_as, ending.is_undoing into ends_as, is_undoing from gaia.ending_of(locked) ending;
+        select ending.ends_as, ending.is_undoing into ends_as, is_undoing from gaia.ending_of(locked.subsystem, locked.key) ending;
     end if;
     if is_undoing then
         -- The job winds down already. We only note a decision, so that a retry of its run leaves it alone.

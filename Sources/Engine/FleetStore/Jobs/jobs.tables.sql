@@ -122,7 +122,7 @@ create index job_subject on gaia.job (subject text_pattern_ops, created_at, hash
     where subject is not null;
 
 -- Lists the jobs by age, for searches and for retention. A row has the jobs of one type that one statement has stored. An index on
--- gaia.job would need an entry for each job instead. A deleted job leaves its row, unless another transaction has locked that.
+-- gaia.job would need an entry for each job instead. A row can still list a job that is deleted, until retention visits it.
 create table gaia.job_batch (
     -- One transaction can store a million jobs one by one, all with the same time. The primary key sorts these as a search does.
     is_single boolean not null,
@@ -133,7 +133,7 @@ create table gaia.job_batch (
     subsystem text not null,
     type text collate "C" not null,
     keys text[] not null,
-    -- Which of the type's retention times applies to these jobs next. Null if retention has finished with this row.
+    -- Which of the type's retention times applies to these jobs next. Null if retention has finished with this row. See gaia.batches_for.
     kept_as text collate "C" default 'details',
     primary key (is_single, created_at, hash)
 ) with (toast_tuple_target = 8160, autovacuum_vacuum_scale_factor = 0.02);

@@ -6,7 +6,8 @@
 create table gaia.noted_key (
     -- From gaia.key_hash, because a key can contain a person's id. If two keys have the same hash, a job is treated so without need.
     hash bigint not null,
-    -- 'cancelled': there is a request to cancel the job. 'awaited': another job waits for it. 'used': see `revision`.
+    -- 'cancelled': there is a request to cancel the job. 'awaited': another job waits for it. 'asked': a client waits for its result.
+    -- 'used': see `revision`.
     reason text not null,
     noted_at timestamptz not null default now(),
     -- A deleted job with this key may have run steps. Services can remember the idempotency keys of those steps, so the steps of the next

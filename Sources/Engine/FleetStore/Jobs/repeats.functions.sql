@@ -82,7 +82,9 @@ begin
     if not gaia.is_for_same_party(job, the_subject, null, is_inherited) then
         return 'subject';
     end if;
-    return (select format('header %L', min(name)) from jsonb_object_keys(stored || given) name where stored -> name is distinct from given -> name);
+    return (
+        select format('header %L', min(name)) from jsonb_object_keys(stored || given) name
+        where stored -> name is distinct from given -> name);
 end $$;
 
 -- Whether a job that still has its details was sent with exactly this text as its payload.

@@ -104,7 +104,8 @@ begin
                 select subsystem, key, taken_at, turn, bytes, 4 << 20 > coalesce(sum(bytes) over earlier, 0) as fits_response
                 from unnest(workers, requests) as given (worker, request), gaia.picked_for(given.worker, given.request) entry
                 left join lateral (
-                    select bytes from gaia.job, gaia.claim_bytes(job) where subsystem = entry.subsystem and key = entry.key offset 0
+                    select bytes from gaia.job, gaia.claim_bytes(job.subsystem, job.key, job.payload)
+                    where subsystem = entry.subsystem and key = entry.key offset 0
                 ) job on true
                 where taken_at >= now()
                 window earlier as (partition by given.worker order by taken_at, turn rows between unbounded preceding and 1 preceding)

@@ -137,7 +137,7 @@ begin
         when locked.state = 'queued' or locked.not_before <= now()
             then 'it is due, so a worker can start it at any moment; cancel it, and send a job with a new key'
         when due >= timing.deadline_at then format('its deadline is at %s; choose an earlier time', gaia.time_text(timing.deadline_at))
-        when due >= timing.expires_at and gaia.can_expire(locked, timing.deadline_at)
+        when due >= timing.expires_at and gaia.can_expire(locked.claimed_at, locked.started_at, timing.deadline_at)
             then format('it expires at %s; choose an earlier time', gaia.time_text(timing.expires_at)) end;
     if flaw is not null then
         raise exception '% cannot be moved: %', the_job, flaw using errcode = 'invalid_parameter_value';

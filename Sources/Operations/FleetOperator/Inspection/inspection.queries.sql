@@ -10,7 +10,7 @@ select job.subsystem, job.key, type, job.state, attempt, attempts_max, token, co
     job.worker as worker_id, job.release, payload, case when not details_removed then headers::text end as headers,
     reply_to, correlation_id, subject, producer, job.created_at,
     nullif(not_before, 'infinity') as not_before, gaia.to_ms(deadline) as deadline_ms, deadline_at,
-    case when gaia.can_expire(job, deadline_at) and finished_at is null then expires_at end as expires_at,
+    case when gaia.can_expire(job.claimed_at, job.started_at, deadline_at) and finished_at is null then expires_at end as expires_at,
     nullif(queued_at, '-infinity') as queued_at, job.started_at,
     gaia.first_wait(job.created_at, queued_at, job.started_at, job.started_at) as waited_microseconds,
     (queued_at = '-infinity') is true as lacks_publish_time, claimed_at, finished_at, output, errors, progress, crashes, backoff, priority,

@@ -26,13 +26,15 @@ language sql stable as $$
                 when undo_reason is null and coalesce(request.reason, cancel_reason) is not null
                     then gaia.new_error('cancelled', 'cancelled', coalesce(request.reason, cancel_reason))
                 when deadline_at <= now() then gaia.error_of('deadline')
-                when expires_at <= now() and gaia.can_expire(job, deadline_at) then gaia.error_of('expired') end as obstacle,
+                when expires_at <= now() and gaia.can_expire(job.claimed_at, job.started_at, deadline_at)
+                    then gaia.error_of('expired') end as obstacle,
             case when not is_ending then deadline end as deadline, deadline_at, lowest_token, has_steps, run, revisions, undo_reason
         from (select) one
         left join gaia.cancellation_by_key(job.subsystem, job.key) request on true
         left join (
             select terms.*, deadline, deadline_at, expires_at, revisions
-            from gaia.terms_of_start(job) terms, gaia.job_deadline_of(job.subsystem, job.key), gaia.job_revision_of(job.subsystem, job.key)
+            from gaia.terms_of_start(job.subsystem, job.key) terms, gaia.job_deadline_of(job.subsystem, job.key),
+                gaia.job_revision_of(job.subsystem, job.key)
             where not job.is_plain offset 0) attached on true
         offset 0
     ) checked,
@@ -44,7 +46,8 @@ $$;
 -- - places: the ctids of the jobs. The returned `place` is the new one, and null unless the job is plain: see `SQL.succeed`.
 -- - type_attempts: the type's default for the most attempts.
 create or replace function gaia.claim_locked(
-    places tid[], workers bigint[], epochs integer[], releases text[], type_attempts integer[], are_repeatable boolean[], are_alone boolean[])
+    places tid[], workers bigint[], epochs integer[], releases text[], type_attempts integer[], are_repeatable boolean[],
+    are_alone boolean[])
 returns setof gaia.claimed_job
 language plpgsql strict rows 10 as $$
 #variable_conflict use_column
@@ -112,7 +115,7 @@ begin
     if job.is_plain or gaia.is_takeable(job) is not true then
         return gaia.is_takeable(job);
     end if;
-    return (select is_allowed from gaia.can_start(job, the_worker, the_epoch));
+    return (select is_allowed from gaia.can_start(job.subsystem, job.key, the_worker, the_epoch));
 end $$;
 
 -- Stores and claims the jobs of a batch of messages: see `SQL.claim`. Each array has one element for each job.
@@ -144,12 +147,13 @@ begin
           -- An erasure can have changed the payload of a job that we have just stored.
           and (gaia.has_payload(job, (arrived).payload) or job.erased and gaia.key_hash(job.subsystem, job.key) = any (inserted.hashes))
           and gaia.has_same_envelope(job, (arrived).type, (arrived).options ->> 'subject', (arrived).options -> 'headers')
-          and (job.is_plain or (select is_allowed from gaia.can_start(job, the_worker, the_epoch)))
+          and (job.is_plain or (select is_allowed from gaia.can_start(job.subsystem, job.key, the_worker, the_epoch)))
     ), replies as (
         -- The delivery that claims a stored job can name a different reply queue than the job does. We store both queues as waiters, so
         -- that both get the result, whichever delivery or attempt finishes the job.
         insert into gaia.waiter (subsystem, key, reply_to, correlation_id)
-        select subsystem, key, queue, id from claimable, lateral (values (new_reply_to, new_reply_id), (reply_to, reply_id)) reply (queue, id)
+        select subsystem, key, queue, id
+        from claimable, lateral (values (new_reply_to, new_reply_id), (reply_to, reply_id)) reply (queue, id)
         where (new_reply_to, new_reply_id) is distinct from (reply_to, reply_id) and queue is not null
         order by subsystem, key, queue, id
         on conflict do nothing

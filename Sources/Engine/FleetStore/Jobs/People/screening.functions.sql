@@ -57,10 +57,6 @@ end $$;
 create or replace function gaia.note_new_people(jobs gaia.new_job[]) returns void
 language plpgsql as $$
 begin
-    perform from unnest(jobs) job where erased or exists (select from gaia.person_field where type = job.type) limit 1;
-    if not found then
-        return;
-    end if;
     insert into gaia.job_people (subsystem, key, people)
     select subsystem, key, people from unnest(jobs), gaia.person_hashes(gaia.people_in(type, payload)) people where people is not null;
     -- A request to cancel a job can have come before the job, and so can a signal. Both can name the person.
@@ -109,8 +105,8 @@ declare
     rest constant pg_catalog.text :=
         case when not locked.details_removed then gaia.without_erased(locked.type, locked.subject, locked.payload) end;
 begin
-    if rest is null and not locked.is_plain then
-        perform gaia.erase_relations(locked);
+    if not locked.is_plain then
+        perform gaia.prepare_erasure(locked, is_complete => rest is null);
     end if;
     update gaia.job
     set erased = true, is_plain = false, payload = coalesce(rest, '{}'), is_normalised = is_normalised or rest is null,

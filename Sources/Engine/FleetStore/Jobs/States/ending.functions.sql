@@ -75,8 +75,8 @@ end $$;
 
 -- Whether a job's `expires_at` in gaia.job_deadline is still its expiry, and not its deadline. A first claim that was taken back does not
 -- change that: see gaia.forget_starts.
-create or replace function gaia.can_expire(job gaia.job, deadline_at timestamptz) returns boolean
-language sql immutable as $$ select job.claimed_at is null or job.started_at is null and deadline_at is null $$;
+create or replace function gaia.can_expire(claimed_at timestamptz, started_at timestamptz, deadline_at timestamptz) returns boolean
+language sql immutable as $$ select claimed_at is null or started_at is null and deadline_at is null $$;
 
 -- Discards the jobs whose expiry or deadline has passed, whatever they wait for. This function locks the jobs itself. A job that another
 -- transaction has locked is left to the next call. Returns how many jobs it has looked at.
@@ -96,7 +96,7 @@ begin
     end if;
     perform gaia.end_job(job.subsystem, job.key, 'discarded', gaia.error_of(case when can_expire then 'expired' else 'deadline' end))
     from unnest(subsystems, keys) as given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job,
-        gaia.job_deadline_of(given.subsystem, given.key) timing, gaia.can_expire(job, timing.deadline_at)
+        gaia.job_deadline_of(given.subsystem, given.key) timing, gaia.can_expire(job.claimed_at, job.started_at, timing.deadline_at)
     -- A running job is left out, because its worker enforces the deadline.
     where expires_at <= now() and finished_at is null and (can_expire or deadline_at <= now() and state <> 'running')
     order by job.subsystem, job.key;

@@ -31,28 +31,51 @@ language sql stable as $$
     select nullif(jsonb_strip_nulls(jsonb_build_object(
         'reply_to', job.reply_to, 'correlation_id', job.correlation_id, 'subject', job.subject, 'traceparent', job.traceparent,
         'headers', job.headers, 'max_attempts', nullif(job.attempts_max, 0), 'backoff', job.backoff
-    ) || case when job.is_plain then '{}' else (
-        select jsonb_build_object(
-            'deadline_ms', gaia.to_ms(deadline),
-            'expires_at', gaia.time_text(case when gaia.can_expire(job, deadline_at) then expires_at end)) || attached.options
-        from gaia.job_deadline_of(job.subsystem, job.key), gaia.attached_options(job) attached) end), '{}')
+    ) || case when job.is_plain then '{}' else gaia.options_beside(job.subsystem, job.key, job.claimed_at, job.started_at) end), '{}')
 $$;
+
+-- Returns the options that are in other tables. The times are the job's.
+create or replace function gaia.options_beside(the_subsystem text, the_key text, claimed_at timestamptz, started_at timestamptz)
+returns jsonb
+language plpgsql stable as $$
+begin
+    return (
+        select attached.options || coalesce((
+            select jsonb_build_object(
+                'deadline_ms', gaia.to_ms(deadline),
+                'expires_at', gaia.time_text(case when gaia.can_expire(claimed_at, started_at, deadline_at) then expires_at end))
+            from gaia.job_deadline where key = the_key and subsystem = the_subsystem), '{}')
+        from gaia.attached_options(the_subsystem, the_key) attached);
+end $$;
 
 -- Gives jobs that were just inserted their rows in other tables.
 create or replace function gaia.store_attached(jobs gaia.new_job[]) returns void
 language plpgsql set plan_cache_mode = force_generic_plan as $$
+declare
+    some_job pg_catalog.record;
 begin
-    with deadlines as (
+    select array(select distinct jsonb_object_keys(gaia.attached_part(options)) from unnest(jobs)) as options,
+        bool_or(erased or exists (select from gaia.person_field where type = job.type offset 0)) as names_people,
+        bool_or(exists (select from gaia.noted_key where hash = gaia.key_hash(subsystem, key) offset 0)) as is_noted
+    into some_job from unnest(jobs) job;
+    if some_job.options && '{deadline_ms,expires_at}' then
         insert into gaia.job_deadline (subsystem, key, deadline, expires_at, start_by)
         select subsystem, key, gaia.from_ms((options -> 'deadline_ms')::float8), expiry, expiry
         from unnest(jobs), lateral (select (options ->> 'expires_at')::timestamptz) given (expiry)
-        where options ?| '{deadline_ms,expires_at}'
-    )
-    insert into gaia.job_revision (subsystem, key, revisions)
-    select subsystem, key, jsonb_build_object('/', revision)
-    from unnest(jobs), lateral (select revision from gaia.noted_key where hash = gaia.key_hash(subsystem, key) offset 0) noted
-    where revision is not null;
-    perform gaia.note_new_people(jobs), gaia.attach_options(jobs);
+        where options ?| '{deadline_ms,expires_at}';
+    end if;
+    if some_job.is_noted then
+        insert into gaia.job_revision (subsystem, key, revisions)
+        select subsystem, key, jsonb_build_object('/', revision)
+        from unnest(jobs), lateral (select revision from gaia.noted_key where hash = gaia.key_hash(subsystem, key) offset 0) noted
+        where revision is not null;
+    end if;
+    if some_job.names_people then
+        perform gaia.note_new_people(jobs);
+    end if;
+    if some_job.options <> '{}' then
+        perform gaia.attach_options(jobs, some_job.options);
+    end if;
 end $$;
 
 -- Stores the jobs whose keys are free, and returns them as stored: a job for an erased person has ended already.

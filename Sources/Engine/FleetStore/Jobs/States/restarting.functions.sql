@@ -56,11 +56,12 @@ begin
                 when not is_normalised and new_payload is null then now() end as wait_end
         from unnest(subsystems, keys, payloads) as given (subsystem, key, new_payload)
         cross join gaia.job_by_key(given.subsystem, given.key) job
-        left join lateral (select * from gaia.ending_of(job) where not job.is_plain offset 0) ending on true
+        left join lateral (select * from gaia.ending_of(job.subsystem, job.key) where not job.is_plain offset 0) ending on true
     ), deadlines as (
         update gaia.job_deadline set deadline_at = null, expires_at = null
         where ctid = any (array(
-            select (select ctid from gaia.job_deadline where key = named.key and subsystem = named.subsystem) from named where not is_plain))
+            select (select ctid from gaia.job_deadline where key = named.key and subsystem = named.subsystem)
+            from named where not is_plain))
     )
     update gaia.job
     set state = case when wait_end is null then 'queued' else 'scheduled' end, not_before = wait_end,

@@ -126,7 +126,8 @@ begin
     update gaia.job_deadline set deadline_at = null
     where ctid = any (array(
         select (
-            select ctid from gaia.job_deadline where key = job.key and subsystem = job.subsystem and deadline_at = job.claimed_at + deadline)
+            select ctid from gaia.job_deadline
+            where key = job.key and subsystem = job.subsystem and deadline_at = job.claimed_at + deadline)
         from unnest(subsystems, keys) as given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job where not job.is_plain));
     perform gaia.forget_starts(subsystems, keys, tokens);
     return query select * from unnest(subsystems, keys);

@@ -1,6 +1,5 @@
--- The door's questions about jobs that are being enqueued: see door.functions.sql.
-
--- STORE IT
+-- Store it: what the capabilities do when a job is enqueued, and when its key is used again.
+-- Door.swift has the rules of the door.
 
 -- Raises an error unless the options that the engine does not know are valid. Returns all options as we store them.
 create or replace function gaia.checked_attached_options(options jsonb) returns jsonb
@@ -15,6 +14,18 @@ end $$;
 -- Whether a subsystem can honour these options of a new job.
 create or replace function gaia.can_honour(the_subsystem text, options jsonb) returns boolean
 language sql stable as $$ select gaia.can_order(the_subsystem, options) $$;
+
+-- Stores the options of new jobs that the engine does not know. `names` lists those that any of the jobs has.
+create or replace function gaia.attach_options(jobs gaia.new_job[], names text[]) returns void
+language plpgsql as $$
+begin
+    if names && '{priority,group,debounce_ms}' then
+        perform gaia.store_orders(jobs);
+    end if;
+    if 'run' = any (names) then
+        perform gaia.store_families(jobs);
+    end if;
+end $$;
 
 -- SQL has just stored this job. Raises an error if its subsystem cannot honour its options. Otherwise this does gaia.jobs_arrived.
 create or replace function gaia.job_enqueued(job gaia.new_job) returns void
@@ -35,8 +46,6 @@ language sql stable as $$ select gaia.has_dependencies(the_subsystem, the_key, a
 -- This transaction meant to store these jobs. Deletes and returns its new jobs that wait for one that it has not stored.
 create or replace function gaia.withdraw_jobs_after(subsystems text[], keys text[]) returns table (subsystem text, key text)
 language sql as $$ select * from gaia.withdraw_dependents(subsystems, keys) $$;
-
--- USE ITS KEY AGAIN
 
 -- Whether a capability still needs a job that has ended without running, so that no new job can have its key.
 create or replace function gaia.holds_key(job gaia.job) returns boolean
