@@ -2,17 +2,22 @@
 /// once. A real fleet does without, because PostgreSQL parses a constraint again for every statement.
 package enum LedgerAssertions {
     package static let sql = """
+        create schema if not exists assertion;
+        create or replace function assertion.is_ending(the_subsystem text, the_key text) returns boolean
+        language plpgsql security definer set enable_seqscan = off as $$
+        begin
+            return exists (select from gaia.job_steps where key = the_key and subsystem = the_subsystem and ending is not null);
+        end $$;
         alter table gaia.job drop constraint if exists job_complete, add constraint job_complete check (
             case state
-                when 'running' then num_nulls(worker, epoch, claimed_at, payload_hash) = 0
-                when 'queued' then payload_hash is not null
-                when 'retrying' then num_nulls(not_before, payload_hash) = 0
+                when 'running' then num_nulls(worker, epoch, claimed_at) = 0 and is_normalised
+                when 'queued' then is_normalised
+                when 'retrying' then not_before is not null and is_normalised
                 when 'scheduled' then not_before is not null
-                -- A job from SQL can end before its payload is normalised, and then has no hash.
+                -- A job from SQL can end before its payload is normalised.
                 else finished_at is not null end
             and (not details_removed or state in ('succeeded', 'cancelled'))
-            and (ends_as is null or state not in ('succeeded', 'discarded', 'cancelled'))
-            and (not is_undoing or ends_as is not null)
+            and (is_plain or state not in ('succeeded', 'discarded', 'cancelled') or not assertion.is_ending(subsystem, key))
             and (not is_dropped or state = 'discarded')
             and case when waits_for is null then not_before < 'infinity' else state in ('scheduled', 'retrying') end)
         """

@@ -117,14 +117,21 @@ extension FleetStore {
             showProgress(start - 1, of: count, "jobs with a subject")
             try await pool.script(
                 """
-                insert into gaia.job (
-                    subsystem, key, type, state, attempt, attempts_max, token, payload, payload_hash, created_at, started_at, claimed_at,
-                    finished_at, output, subject, run)
-                select 'gaia', md5(n::text), 'gaia.noop.v1', 'succeeded', 1, 10, 1, '{}', sha256('{}'), t, t, t, t, 'null',
-                    'customer-' || n % 10000, 'run-' || case when n <= 17000 then (n % 17 >= 5)::int else n / 100 end
-                from (
-                    select n, now() - random() * interval '14 days' as t
-                    from generate_series(\(start), \(min(start + 99_999, count))) n) s
+                with made as (
+                    select n, md5(n::text) as key, now() - random() * interval '14 days' as t
+                    from generate_series(\(start), \(min(start + 99_999, count))) n
+                ), jobs as (
+                    insert into gaia.job (
+                        subsystem, key, type, state, attempt, attempts_max, token, payload, created_at, started_at, claimed_at,
+                        finished_at, output, subject)
+                    select 'gaia', key, 'gaia.noop.v1', 'succeeded', 1, 10, 1, '{}', t, t, t, t, 'null', 'customer-' || n % 10000
+                    from made
+                ), listed as (
+                    insert into gaia.job_batch (is_single, created_at, hash, subsystem, type, keys)
+                    select true, t, gaia.key_hash('gaia', key), 'gaia', 'gaia.noop.v1', array[key] from made
+                )
+                insert into gaia.job_family (subsystem, key, created_at, run)
+                select 'gaia', key, t, 'run-' || case when n <= 17000 then (n % 17 >= 5)::int else n / 100 end from made
                 """)
         }
     }
@@ -135,10 +142,11 @@ extension FleetStore {
     fileprivate func fillFanOuts() async throws -> String {
         try await pool.script(
             """
-            with ends as (select run, min(key) as first, max(key) as last from gaia.job where run in ('run-0', 'run-1') group by run)
+            with ends as (
+                select run, min(key) as first, max(key) as last from gaia.job_family where run in ('run-0', 'run-1') group by run)
             insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, state, progress, acyclic)
             select 'gaia', edge.key, 'gaia', edge.upstream, true, 'closed', 'done', true
-            from ends join gaia.job using (run), lateral (values (job.key, first), (last, job.key)) edge (key, upstream)
+            from ends join gaia.job_family job using (run), lateral (values (job.key, first), (last, job.key)) edge (key, upstream)
             where job.key not in (first, last)
             """)
         try await pool.script("vacuum analyze gaia.dependency")

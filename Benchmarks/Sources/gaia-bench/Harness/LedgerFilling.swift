@@ -11,14 +11,17 @@ extension FleetStore {
         let statement = PostgresStatement(
             name: "bench-fill-finished",
             sql: """
+                with made as (
+                    select md5(number::text) as key, now() - random() * interval '14 days' as moment
+                    from generate_series($1::int8, $2::int8) number
+                ), listed as (
+                    insert into gaia.job_batch (is_single, created_at, hash, subsystem, type, keys)
+                    select true, moment, gaia.key_hash('gaia', key), 'gaia', 'gaia.noop.v1', array[key] from made
+                )
                 insert into gaia.job (
-                    subsystem, key, type, state, attempt, attempts_max, token, payload, payload_hash,
-                    created_at, kept_from, claimed_at, finished_at, output)
-                select 'gaia', md5(number::text), 'gaia.noop.v1', 'succeeded', 1, 10, 1, '{}', sha256('{}'),
-                    moment, moment, moment, moment, 'null'
-                from (
-                    select number, now() - random() * interval '14 days' as moment from generate_series($1::int8, $2::int8) number
-                ) numbered
+                    subsystem, key, type, state, attempt, attempts_max, token, payload, created_at, claimed_at, finished_at, output,
+                    is_plain)
+                select 'gaia', key, 'gaia.noop.v1', 'succeeded', 1, 10, 1, '{}', moment, moment, moment, 'null', true from made
                 """)
         let step = 100_000
         for start in stride(from: first + 1, through: first + count, by: step) {
@@ -26,7 +29,7 @@ extension FleetStore {
             let end = min(start + step - 1, first + count)
             try await pool.execute(statement, [.int64(Int64(start)), .int64(Int64(end))])
         }
-        if count > 0 { try await pool.script("vacuum analyze gaia.job") }
+        if count > 0 { try await pool.script("vacuum analyze gaia.job, gaia.job_batch") }
     }
 
     /// Discards the first jobs that ``fill(finished:after:progress:)`` has added, with 20 causes.

@@ -43,8 +43,8 @@ extension FleetStore {
             PostgresStatement(
                 name: "gaia-lost-noop",
                 sql: """
-                    insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, message_seen_at)
-                    values ('gaia', $1, '\(NoopParameters.type)', 'queued', 0, '{}', sha256('{}'), now())
+                    select gaia.queue_jobs(array[subsystem], array[key], has_message => true)::text
+                    from gaia.insert_jobs(array[gaia.new_job('gaia', $1, '\(NoopParameters.type)', '{}', null, 'queued')])
                     """), [.text(key)])
     }
 
