@@ -159,6 +159,7 @@ extension Schema {
             Text.door_end_functions_sql,
             Text.door_restart_functions_sql,
             Text.door_erase_functions_sql,
+            Text.door_rights_functions_sql,
             Text.rights_functions_sql,
             Text.counters_functions_sql,
             "set local check_function_bodies = on;",

@@ -174,3 +174,6 @@ begin
         delete from gaia.step where key = any (with_steps) and subsystem = the_subsystem;
     end if;
 end $$;
+
+create or replace function gaia.step_progress(the_subsystem text, the_key text) returns table (steps integer, waited_token bigint)
+language sql stable as $$ select steps, waited_token from gaia.job_steps_of(the_subsystem, the_key) $$;

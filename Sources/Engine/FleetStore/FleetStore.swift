@@ -26,9 +26,16 @@ import PostgresClient
 ///
 /// ## The order of the folders
 ///
-/// Each folder builds on those below it. Read `Jobs` first.
+/// The SQL of a folder names only what it defines itself, what the folders below it define, and the door: see Door.swift in
+/// AllCapabilities. `FolderOrderTests` compares the SQL with this drawing. Read `Jobs` first.
 ///
 /// ```
+///  other targets     ┌ FleetOperator  search, retry and bulk actions
+///                    │ Retention   deleting old jobs, and erasing people
+///                    │ Schedules   cron
+///                    │ Steps       the recorded parts of a job, its waits, calls and undos
+///                    │ Workflows   jobs that wait for other jobs, and runs
+///                    └ Backlog     priorities, fair shares and groups
 ///  the whole ledger  ┌ Migrations  applying schemas, and who can call which function
 ///                    │ Effects     the triggers that tell the other folders about a job's changes
 ///                    └ Recovery    lost messages and lost commits
@@ -38,14 +45,13 @@ import PostgresClient
 ///                    │ Waking      a waiting job continues
 ///                    └ Enqueueing  new jobs, and repeats of stored ones
 ///  what jobs use     ┌ Failures    discarded jobs by cause, and dead letters
-///                    │ History     counts over time
 ///                    │ Logs        what attempts have logged
 ///                    │ Limits      rates and concurrency across the fleet
 ///                    │ Locks       locks by name
 ///                    │ Roles       the grants of applications, and the senders of jobs
-///                    │ Roots       which directory or bucket each name means
-///                    └ People      who is erased, and what is left of a payload without them
-///  the base          ┌ Jobs        a job's row, its states, and requests to cancel or pause it
+///                    └ Roots       which directory or bucket each name means
+///  the base          ┌ Jobs        a job's row, its states, its people, and requests to cancel or pause it
+///                    │ History     counts over time
 ///                    │ Outbox      events that the leader publishes
 ///                    │ Workers     leases, the leader's term, rising tokens, subsystems and job types
 ///                    └ Database    conversions and notifications

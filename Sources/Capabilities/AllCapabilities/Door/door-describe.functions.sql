@@ -18,7 +18,7 @@ language sql stable as $$ select not job.is_plain and gaia.has_steps(job.subsyst
 
 -- How many parts of its work a job has recorded, and the token of its last attempt that has ended in a wait.
 create or replace function gaia.recorded_work(the_subsystem text, the_key text) returns table (steps integer, waited_token bigint)
-language sql stable as $$ select steps, waited_token from gaia.job_steps_of(the_subsystem, the_key) $$;
+language sql stable as $$ select * from gaia.step_progress(the_subsystem, the_key) $$;
 
 -- About how many bytes of recorded work a claim of this job must carry.
 create or replace function gaia.recorded_bytes(the_subsystem text, the_key text) returns table (bytes bigint)
