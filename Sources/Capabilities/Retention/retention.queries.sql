@@ -4,13 +4,13 @@
 -- returns: RetentionRange
 -- not null: type, part, start
 -- Lists each combination of type and `kept_as` with the time of its oldest job. Each takes a few lookups in the indexes job_kept and
--- job_batch_kept.
+-- job_batch_type.
 with recursive known (type) as (
     select '' collate "C"
     union all
     select least(
         (select type from gaia.kept_job where kept_from is not null and type > known.type order by type limit 1),
-        (select type from gaia.job_batch where kept_as is not null and type > known.type order by type limit 1))
+        (select type from gaia.job_batch where type > known.type order by type limit 1))
     from known where type is not null
 )
 select type, part, start

@@ -44,3 +44,9 @@ language sql stable as $$
     where ending_since < now() - interval '15 minutes' and (select finished_at is null from gaia.job_by_key(slow.subsystem, slow.key))
     order by ending_since limit at_most
 $$;
+
+create or replace function gaia.count_outstanding_undos(the_subsystem text, the_key text) returns integer
+language plpgsql stable as $$
+begin
+    return (select count(*) from gaia.outstanding_undos(the_subsystem, the_key));
+end $$;

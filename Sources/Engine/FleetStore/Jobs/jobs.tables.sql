@@ -107,7 +107,8 @@ create table gaia.job (
     -- False if something is attached to the job, such as a deadline, a waiter, a step or a dependent: see gaia.attach. It stays false.
     is_plain boolean not null default false,
 
-    primary key (subsystem, key)
+    -- Most jobs have the same subsystem, so a search of the index is quicker if it compares their keys first.
+    primary key (key, subsystem)
 ) with (fillfactor = 45, autovacuum_vacuum_scale_factor = 0.02, autovacuum_analyze_scale_factor = 0.05);
 
 -- A claim compresses a large payload, and lz4 does that faster than the default method.
@@ -138,7 +139,7 @@ create table gaia.job_batch (
     primary key (is_single, created_at, hash)
 ) with (toast_tuple_target = 8160, autovacuum_vacuum_scale_factor = 0.02);
 alter table gaia.job_batch alter keys set storage external;
-create index job_batch_kept on gaia.job_batch (type, kept_as, created_at) where kept_as is not null;
+create index job_batch_type on gaia.job_batch (type, kept_as, created_at);
 
 -- A job that is about to be stored: see inserting.functions.sql.
 create type gaia.new_job as (

@@ -27,6 +27,6 @@ where job.subsystem = @subsystem::text and job.key = @key::text and job.type = @
 select exists (select from gaia.worker where state <> 'gone' and lease_until > now() and types ->> @type::text is not null)
     or gaia.has_future_jobs(@type::text)
     or exists (
-        select from gaia.job
-        where subsystem = split_part(@type::text, '.', 1) and type = @type::text and (finished_at is null or state = 'indeterminate')
+        select from gaia.job_batch batch, unnest(batch.keys) listed (key), gaia.job_by_key(batch.subsystem, listed.key) job
+        where batch.type = @type::text and job.type = @type::text and (finished_at is null or state = 'indeterminate')
     ) as is_in_use;

@@ -19,3 +19,10 @@ language sql stable as $$
         where array['*', clock.subsystem, open.type] && array(select scope from gaia.pause)
         limit at_most) sample
 $$;
+
+-- The types of the stored jobs, with one index lookup for each.
+create or replace recursive view gaia.stored_type (name) as
+    (select type from gaia.job_batch order by type limit 1)
+    union all
+    select next.type
+    from stored_type previous, lateral (select type from gaia.job_batch where type > previous.name order by type limit 1) next;

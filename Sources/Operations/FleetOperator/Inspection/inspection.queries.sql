@@ -18,9 +18,8 @@ select job.subsystem, job.key, type, job.state, attempt, attempts_max, token, co
     traceparent, gaia.wait_of(job.subsystem, job.key, waits_for) as wait, details_removed as are_details_removed,
     has_steps or gaia.has_signals(job.subsystem, job.key) as has_steps_or_signals,
     ends_as, case when has_steps and (ends_as is not null or job.state in ('discarded', 'cancelled', 'indeterminate'))
-        then (select count(*)::int4 from gaia.outstanding_undos(job.subsystem, job.key)) else 0 end as outstanding_undos
-from (select @subsystem::text as name union all select name from gaia.job_subsystem where @subsystem::text is null) searched
-cross join gaia.job_by_key(searched.name, @key) job
+        then gaia.count_outstanding_undos(job.subsystem, job.key) else 0 end as outstanding_undos
+from (select * from gaia.job where subsystem = coalesce(@subsystem::text, subsystem) and key = @key offset 0) job
 cross join gaia.job_deadline_of(job.subsystem, job.key)
 cross join gaia.job_order_of(job.subsystem, job.key)
 cross join gaia.job_family_of(job.subsystem, job.key)
@@ -223,7 +222,7 @@ select name as subsystem, undecided.indeterminate_jobs, undecided.undo_stuck_job
     coalesce(outcomes.retried / nullif(outcomes.attempts, 0), 0)::float8 as retried_ratio,
     (select count(*) from recent_workers where is_lost and name = any (subsystems)) as lost_workers,
     (select count(*) from recent_workers, unnest(not_stopping) job where not is_lost and split_part(job, '/', 1) = name) as stuck_handlers
-from (select name from gaia.subsystem union (select name from gaia.job_subsystem limit 1000)) known
+from (select name from gaia.subsystem union (select split_part(name, '.', 1) collate "default" from gaia.stored_type limit 10000)) known
 left join discards on discards.subsystem = known.name
 cross join lateral (
     -- Each cause has its own limit, so that many jobs with one cause do not hide another.

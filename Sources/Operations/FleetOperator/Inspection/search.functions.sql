@@ -1,12 +1,5 @@
 -- The sources from which a search reads jobs, and what it needs to check access. SearchPlan.swift says how a search chooses its source.
 
--- The subsystems that have jobs, with one index lookup for each. With it, a search by key alone can use the primary key.
-create or replace recursive view gaia.job_subsystem (name) as
-    (select subsystem from gaia.job order by subsystem limit 1)
-    union all
-    select next.subsystem
-    from job_subsystem previous, lateral (select subsystem from gaia.job where subsystem > previous.name order by subsystem limit 1) next;
-
 -- Whether the list `names` contains a job's type, its subsystem, or '*'.
 create or replace function gaia.names_job(names text[], type text, subsystem text) returns boolean
 language sql immutable as $$ select '*' = any (names) or type = any (names) or subsystem = any (names) $$;

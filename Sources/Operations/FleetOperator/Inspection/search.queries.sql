@@ -33,9 +33,8 @@ with key_range as materialized (
     select subsystem, key from gaia.dependency where @lookup = 'scheduled' and state in ('waiting', 'blocked')
     union all
     select job.subsystem, job.key
-    from key_range, gaia.job_subsystem,
-        lateral (select subsystem, key from gaia.job where subsystem = name and key between start and last offset 0) job
-    where @lookup = 'key' and split_part(@type, '.', 1) in ('', name)
+    from key_range, lateral (select subsystem, key from gaia.job where key between start and last offset 0) job
+    where @lookup = 'key' and split_part(@type, '.', 1) in ('', job.subsystem)
 )
 select subsystems, keys
 from (select coalesce(array_agg(subsystem), '{}') as subsystems, coalesce(array_agg(key), '{}') as keys from found) listed

@@ -83,7 +83,8 @@ from (
     order by 1, 2
 ) attempt (subsystem, key, token, place, output)
 where job.ctid = attempt.place and job.is_plain and job.state = 'running' and job.worker = @worker and job.epoch = @epoch
-  and (job.token, job.key || '', job.subsystem || '') = (attempt.token, attempt.key, attempt.subsystem)
+  -- With `is true`, PostgreSQL cannot use the primary key instead of the ctid.
+  and job.token = attempt.token and (job.key = attempt.key and job.subsystem = attempt.subsystem) is true
 returning job.subsystem, job.key, job.attempt, job.finished_at;
 
 -- name: complete :many
