@@ -91,7 +91,7 @@ extension FleetStore {
 
 /// Two statements that claim and complete jobs, for a benchmark loop that does nothing else. They use either the fleet's own
 /// tables or the smallest possible table. `claim` takes keys ($1) and returns them with their tokens; `complete` takes keys and
-/// tokens.
+/// tokens, and also the places ($3) if `claim` returns any.
 struct FloorStatements: Sendable {
     let claim, complete: String
 
@@ -132,19 +132,19 @@ extension FleetStore {
         let (id, epoch): (Int64, Int32) = try (worker.get("id"), worker.get("epoch"))
         let type = NoopParameters.type.name
         func repeated(_ value: String) -> String { "array_fill(\(value), array[cardinality($1::text[])])" }
-        let nothing = repeated("null::text")
+        let nothing = "'{}'::text[]"
         let claim = Self.filled(
             Self.claimAndCompleteSQL.claim,
             [
-                "\(id)", "\(epoch)",
-                repeated("'gaia'::text"), "$1::text[]", repeated("'\(type)'::text"), repeated("'{}'::text"), nothing,
-                nothing, nothing, nothing, nothing, repeated("10::int4"), repeated("true"), nothing, repeated("now()"),
+                "\(id)", "\(epoch)", "'{\(type),gaia,*}'::text[]", repeated("'gaia'::text"), "$1::text[]", nothing,
+                repeated("'\(type)'::text"), repeated("'{}'::text"), nothing, nothing, nothing, nothing, nothing,
+                repeated("10::int4"), repeated("true"), nothing, repeated("now()"),
             ])
         let complete = Self.filled(
             Self.claimAndCompleteSQL.complete,
             [
-                repeated("'gaia'::text"), "$1::text[]", "$2::int8[]", repeated("'null'::text"),
-                repeated("\(id)::int8"), repeated("\(epoch)::int4"),
+                repeated("'gaia'::text"), "$1::text[]", "$2::int8[]", "$3::text[]", repeated("'null'::text"), "\(id)",
+                "\(epoch)",
             ])
         return FloorStatements(claim: claim, complete: complete)
     }
