@@ -205,7 +205,8 @@ final class JobAPI: WebPart {
             }
             let line = await one(document, call, newTo: replies.name)
             guard line.isSafe else { throw line.problem }
-            if let refusal = try await end(of: wait, within: limit, isSubscribed: line.status == .queued, document) {
+            let isSubscribed = line.status == .queued && document.job.replyTo == nil
+            if let refusal = try await end(of: wait, within: limit, isSubscribed: isSubscribed, document) {
                 let status: EnqueueResult.Status = refusal.reason == "conflict" ? .conflict : .invalid
                 throw EnqueueResult(key: line.key, type: line.type, status: status, message: refusal.message).problem
             }
@@ -247,12 +248,15 @@ final class JobAPI: WebPart {
         Waiter(identity: wait.identity, replyTo: replies.name, correlationID: wait.correlationID)
     }
 
-    /// Makes sure that the end of the job wakes the request.
+    /// Makes sure that the end of the job wakes the request, if the job is stored.
     ///
-    /// - Returns: whether the job has already ended.
-    private func subscribe(_ wait: WaitRegistry.Wait) async throws -> Bool {
-        try await retryingOnce { try await store.addWaiter(waiter(wait)) }?.isFinal ?? false
+    /// - Returns: the job's state, or nil if it is not stored yet.
+    private func subscribe(_ wait: WaitRegistry.Wait) async throws -> JobState? {
+        try await retryingOnce { try await store.addWaiter(waiter(wait)) }
     }
+
+    /// The first and the longest pause before we subscribe again to a job that is not stored yet.
+    private static let subscribingPauses: ClosedRange<Duration> = .milliseconds(100)...(.seconds(1))
 
     /// Waits until the job has ended, but not longer than `limit`.
     ///
@@ -269,11 +273,20 @@ final class JobAPI: WebPart {
                 wait.finish()
             }
             defer { group.cancelAll() }
-            if !isSubscribed, try await subscribe(wait) { return nil }
+            var (pause, isPausing) = (Self.subscribingPauses.lowerBound, false)
+            func hasEnded(_ group: inout ThrowingTaskGroup<Void, any Error>) async throws -> Bool {
+                if let state = try await subscribe(wait) { return state.isFinal }
+                if isPausing { return false }
+                group.addTask { [pause] in try await wait.wake(after: pause) }
+                (pause, isPausing) = (min(pause * 2, Self.subscribingPauses.upperBound), true)
+                return false
+            }
+            if !isSubscribed, try await hasEnded(&group) { return nil }
             for await wake in wait.wakes {
                 switch wake {
-                case .result, .reconnected:
-                    if try await subscribe(wait) { return nil }
+                case .result, .reconnected, .pauseEnded:
+                    if wake == .pauseEnded { isPausing = false }
+                    if try await hasEnded(&group) { return nil }
                 case .refused(let refusal):
                     guard let document else { continue }
                     switch try await retryingOnce({ try await store.compareWithLedger([document]) })[0] {

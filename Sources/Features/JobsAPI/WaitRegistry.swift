@@ -15,6 +15,8 @@ final class WaitRegistry: Sendable {
         case refused(Refusal)
         /// The connection to the broker was lost and is back. A message may have been missed.
         case reconnected
+        /// The job was not stored when the request last looked, a short time ago.
+        case pauseEnded
     }
 
     /// Why a worker refused a message.
@@ -34,6 +36,11 @@ final class WaitRegistry: Sendable {
         fileprivate let continuation: AsyncStream<Wake>.Continuation
 
         func finish() { continuation.finish() }
+
+        func wake(after pause: Duration) async throws {
+            try await channel.sleep(for: pause)
+            continuation.yield(.pauseEnded)
+        }
     }
 
     private struct State {

@@ -4,11 +4,11 @@ import PostgresClient
 extension FleetStore {
     /// Adds a waiter, so that the job's result is also sent to its queue, unless the job has already ended.
     ///
-    /// - Returns: the job's state, or nil if it is not stored yet. Unless the state is final, the result will be sent.
+    /// - Returns: the job's state. Unless that is final, the result will be sent. Nil if the job is not stored yet. Then call this
+    ///   again until it is: a claim that has already begun does not see the waiter, and that job's end tells nobody.
     package func addWaiter(_ waiter: Waiter) async throws -> JobState? {
         if let state = try await note(waiter) { return state }
-        // There was no row to lock, so the job may have been claimed and completed meanwhile. Now that the waiter is stored,
-        // either this call finds the job, or the job's completion finds the waiter.
+        // There was no row to lock, so the job may have been claimed and completed meanwhile.
         return try await note(waiter)
     }
 
