@@ -77,22 +77,7 @@ public struct ScheduleStatus: Sendable {
     }
 
     /// The options of its jobs. Like the parameters, the subject, the group and where results go can need the grant `read:` for the type.
-    public var options: JobOptions {
-        func number(_ member: String) -> Int? { record[member].flatMap { Int($0.text) } }
-        var options = JobOptions(
-            attemptsMax: number("max_attempts"), subject: record["subject"]?.string,
-            replyTo: record["reply_to"]?.string,
-            correlationID: record["correlation_id"]?.string, headers: JobHeaders.stored(record["headers"]?.text))
-        if let time = number("expires_in_ms") { options.expiry = .after(.milliseconds(time)) }
-        if let time = number("deadline_ms") { options.deadline = .milliseconds(time) }
-        if let priority = number("priority"), priority != 0 { options.priority = priority }
-        // The fleet has checked the text before it stored it.
-        if let text = record["backoff"]?.string { options.backoff = try? Backoff(parsing: text) }
-        if let group = record["group"]?.string {
-            options.group = JobGroup(group, onFailure: record["group_failure"]?.string == "skip" ? .skip : .block)
-        }
-        return options
-    }
+    public var options: JobOptions { JobOptions(stored: record.text) }
 
     /// The parameters of its jobs.
     ///

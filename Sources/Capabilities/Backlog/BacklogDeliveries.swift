@@ -59,18 +59,10 @@ extension FleetStore: WorkerBacklog {
         let (replyTos, correlationIDs) = (requests.map { $0.job.replyTo }, requests.map { $0.job.correlationID })
         let store = SQL.storeJobs(
             subsystems: subsystems, keys: keys, types: requests.map { $0.job.type.name },
-            payloads: requests.map { $0.payload }, replyTos: replyTos, correlationIDs: correlationIDs,
-            subjects: requests.map { $0.job.subject }, traceparents: requests.map { $0.job.traceparent },
+            payloads: requests.map { $0.payload }, options: requests.map { $0.storedOptions },
             producers: requests.map { $0.job.producer }, attemptsMax: requests.map { $0.attemptsMax },
-            repeatable: requests.map { $0.isRepeatable }, backoffs: requests.map { $0.job.backoff?.description },
             publishedAts: requests.map { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) },
-            deadlines: requests.map { $0.job.deadline }, runs: requests.map { $0.job.run },
-            priorities: requests.map { $0.job.priority },
-            groups: requests.map { $0.job.group?.name }, groupSkips: requests.map { $0.job.group?.onFailure == .skip },
-            debounces: requests.map { $0.job.group?.debounce?.quietTime },
-            debouncesMax: requests.map { $0.job.group?.debounce?.delayMax }, delays: requests.map { $0.delay },
-            expiresAts: requests.map { $0.job.expiry.map { PostgresTimestamp(milliseconds: $0.time) } },
-            headers: requests.map { JobHeaders.text($0.job.headers) })
+            delays: requests.map { $0.delay })
         return store.before(
             SQL.admitStored(subsystems: subsystems, keys: keys, replyTos: replyTos, correlationIDs: correlationIDs))
     }
@@ -102,15 +94,11 @@ extension FleetStore: WorkerBacklog {
     /// The jobs that a request has picked and that are not settled.
     package func taken(by owner: WorkerEpoch, request: String) async throws -> [TakenJob] {
         try await pool.execute(SQL.takenJobs(worker: owner.worker, epoch: owner.epoch, request: request)).map { row in
-            let job = Job(
+            var job = Job(
                 type: try JobType(validating: row.type), key: row.key, payload: Array(row.payload.utf8),
-                replyTo: row.replyTo, correlationID: row.correlationID, subject: row.subject,
-                traceparent: row.traceparent,
-                // Each entrance checks the backoff. If somebody has changed it by hand since, the type's own applies.
-                backoff: row.backoff.flatMap { try? Backoff(parsing: $0) },
-                priority: row.priority,
-                group: row.groupName.map { JobGroup($0, onFailure: row.groupSkips ? .skip : .block) },
-                run: row.run, headers: JobHeaders.stored(row.headers), producer: row.producer)
+                producer: row.producer)
+            // Each entrance checks the backoff. If somebody has changed it by hand since, the type's own applies.
+            job.setOptions(stored: row.options)
             return TakenJob(
                 delivery: BacklogDelivery(row.identity, takenAt: row.takenAt), job: job, isNew: row.isNew, age: row.age,
                 wasAbandoned: row.wasAbandoned)

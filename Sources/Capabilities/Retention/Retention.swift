@@ -4,7 +4,7 @@ import PostgresClient
 
 /// How long finished jobs are kept. During that time a repeat with the same key runs nothing. Afterwards it is a new job.
 package struct Retention: Sendable, Equatable {
-    /// The values of `gaia.job.kept_as`.
+    /// The values of `gaia.kept_job.kept_as`.
     package enum Part: String, Sendable, PostgresText {
         /// The payload, output, steps and log of a job that cannot run again.
         case details

@@ -36,35 +36,19 @@ package struct CronSchedule: Sendable {
     }
 
     fileprivate func isSame(as record: CronRecord) -> Bool {
-        let given: [String?] = [
-            cron.catchUp.rawValue, cron.overlap.rawValue, job.type.name, job.replyTo, job.correlationID, job.subject,
-            job.backoff?.description, job.group?.name,
-        ]
-        let stored: [String?] = [
-            record.catchUp, record.overlap, record.type, record.replyTo, record.correlationID, record.subject,
-            record.backoff, record.group?.name,
-        ]
         // A stored step such as `*/90` misleads its readers, so its text is replaced even if the ticks stay.
         guard (try? CronExpression(record.expression)) != nil else { return false }
         return hasTimes(of: record) && RawJSON.areSame(payload, record.payload)
-            && given.map { $0.map { ExactText($0) } } == stored.map { $0.map { ExactText($0) } }
-            && (job.attemptsMax, job.deadline) == (record.attemptsMax, record.deadline)
-            && job.priority == record.priority && job.group == record.group && job.expiry?.duration == record.expiresIn
-            && JobHeaders.text(job.headers).map { ExactText($0) }
-                == JobHeaders.text(JobHeaders.stored(record.headers)).map { ExactText($0) }
+            && (cron.catchUp.rawValue, cron.overlap.rawValue) == (record.catchUp, record.overlap)
+            && job.type.name == record.type && RawJSON.areSame(job.options.stored ?? "{}", record.options ?? "{}")
     }
 }
 
 /// A schedule as the ledger has it. Times are ISO 8601 in UTC.
 package struct CronRecord: Sendable {
     package let name, expression, zone, type, payload, catchUp, overlap: String
-    package let replyTo, correlationID, subject, backoff: String?
-    package let attemptsMax: Int?
-    package let deadline, expiresIn: Duration?
-    package let priority: Int
-    let groupName: String?
-    let groupSkips: Bool
-    let debounce, debounceMax: Duration?
+    /// The options of its jobs, as JSON text. Nil if they have none.
+    package let options: String?
     package let paused: Bool
     /// Why the leader has paused it.
     package let fault: String?
@@ -77,8 +61,6 @@ package struct CronRecord: Sendable {
     package let skipped: Int
     /// How many runs have failed since the last one that succeeded, among those that ``ScheduledRun`` keeps.
     package let failures: Int
-    /// JSON text, or nil if its jobs have none.
-    package let headers: String?
 
     /// `paused`, `invalid`, `overdue`, `failing`, `waiting` or `active`.
     package var state: String {
@@ -89,10 +71,7 @@ package struct CronRecord: Sendable {
     /// Whether no leader has been able to handle its due tick for ``CronProblem/overdueAfter``.
     package var isOverdue: Bool { lateSeconds >= CronProblem.overdueAfter / .seconds(1) }
 
-    package var group: JobGroup? {
-        let rule = debounce.map { JobGroup.Debounce(quietTime: $0, delayMax: debounceMax) }
-        return groupName.map { JobGroup($0, onFailure: groupSkips ? .skip : .block, debounce: rule) }
-    }
+    package var jobOptions: JobOptions { JobOptions(stored: options) }
 }
 
 /// How a run of a schedule went: the job of a tick, and all jobs that it caused. The ledger keeps the last 50 that have ended, also
@@ -241,13 +220,8 @@ extension FleetStore {
                 SQL.cronPut(
                     name: job.key, expression: cron.expression.description, zone: cron.zone, type: job.type.name,
                     payload: schedule.payload, catchUp: cron.catchUp.rawValue, overlap: cron.overlap.rawValue,
-                    firstTick: first.description, isHourly: cron.expression.isEveryHour, replyTo: job.replyTo,
-                    correlationID: job.correlationID, subject: job.subject, attemptsMax: job.attemptsMax ?? 0,
-                    deadline: job.deadline,
-                    backoff: job.backoff?.description, priority: job.priority, groupName: job.group?.name,
-                    groupSkips: job.group?.onFailure == .skip, debounce: job.group?.debounce?.quietTime,
-                    debounceMax: job.group?.debounce?.delayMax, expiresIn: job.expiry?.duration, sender: sender,
-                    headers: JobHeaders.text(job.headers), movesTicks: movesTicks))
+                    firstTick: first.description, isHourly: cron.expression.isEveryHour, options: job.options.stored,
+                    sender: sender, movesTicks: movesTicks))
             return CronPutAnswer(isChanged: true, nextAt: row.nextAt.iso8601, isPaused: row.paused, skipped: skipped)
         }
     }

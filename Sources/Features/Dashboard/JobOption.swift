@@ -64,6 +64,15 @@ struct JobOption {
         return "<label><span>\(title)\(if: isRequired, " <em>required</em>")</span>\(input)</label>"
     }
 
+    /// The field's text for a JSON object of options. Nil if that lacks the member.
+    fileprivate func value(in options: RawJSON) -> String? {
+        switch kind {
+        case .text, .choice: options[name]?.string
+        case .integer, .json: options[name]?.text
+        case .duration: options["\(name)_ms"].flatMap { Int($0.text) }.map { Backoff.text(.milliseconds($0)) }
+        }
+    }
+
     /// Adds nothing for an empty field.
     func write(from form: [String: String], to json: inout JSONWriter) throws {
         let text = form[name] ?? ""
@@ -106,14 +115,11 @@ extension JobRecord {
 
 extension CronRecord {
     /// All that a schedule has besides its name, type and payload.
-    var options: [String: String] {
-        let values: [String: String?] = [
-            "every": expression, "zone": zone, "catch_up": catchUp, "overlap": overlap, "subject": subject,
-            "max_attempts": attemptsMax.map(String.init), "backoff": backoff, "deadline": deadline.map(Backoff.text),
-            "expires_in": expiresIn.map(Backoff.text), "priority": priority == 0 ? nil : String(priority),
-            "group": group?.name, "headers": headers,
-            "group_failure": group?.onFailure.rawValue, "reply_to": replyTo, "correlation_id": correlationID,
-        ]
-        return values.compactMapValues(\.self)
+    var formValues: [String: String] {
+        var values = ["every": expression, "zone": zone, "catch_up": catchUp, "overlap": overlap]
+        let members = RawJSON(unchecked: jobOptions.stored ?? "{}")
+        for field in [.subject] + JobOption.ofSchedule { values[field.name] = field.value(in: members) }
+        values["group_failure"] = jobOptions.group?.onFailure.rawValue
+        return values
     }
 }

@@ -108,8 +108,8 @@ struct ClientTests {
                 let bell = JobSchedule("bell", cron: "@yearly", work("a"), overlap: .wait, options: options)
                 for _ in 0..<2 { try await client.schedule(bell) }
                 let stored = try #require(try await fleet.store.schedule(named: "bell"))
-                #expect(stored.overlap == "wait" && stored.deadline == .seconds(90) && stored.attemptsMax == 3)
-                #expect(stored.replyTo == nil)
+                #expect(stored.overlap == "wait" && stored.jobOptions.deadline == .seconds(90))
+                #expect(stored.jobOptions.attemptsMax == 3 && stored.jobOptions.replyTo == nil)
                 let error = try await thrown {
                     try await client.schedule(
                         JobSchedule("late", cron: "@yearly", work("a"), options: JobOptions(delay: .seconds(1))))

@@ -223,13 +223,13 @@ struct OwnWorkerTests {
             let old = JobSchedule("old", cron: "@yearly", Report())
             let first = JobSchedule("yearly", cron: "@yearly", Report(), options: JobOptions(attemptsMax: 3))
             try await serve([Report.definition(old, first)], settings(fleet))
-            #expect(try await fleet.store.schedules().map(\.attemptsMax) == [nil, 3])
+            #expect(try await fleet.store.schedules().map(\.jobOptions.attemptsMax) == [nil, 3])
             #expect(try await fleet.store.pauseSchedule("yearly", true))
 
             let second = JobSchedule("yearly", cron: "0 3 1 1 *", Report(title: "costs"), zone: "Europe/Berlin")
             try await serve([Report.definition(second)], settings(fleet))
             let stored = try #require(try await fleet.store.schedule(named: "yearly"))
-            #expect(stored.paused && stored.zone == "Europe/Berlin" && stored.attemptsMax == nil)
+            #expect(stored.paused && stored.zone == "Europe/Berlin" && stored.jobOptions.attemptsMax == nil)
             #expect(stored.payload == #"{"title":"costs"}"#)
             #expect(try await fleet.store.declaredSchedules(of: [Report.type], except: ["yearly"]) == ["old"])
         }

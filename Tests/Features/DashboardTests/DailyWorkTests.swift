@@ -119,7 +119,7 @@ struct DailyWorkTests {
                 try await visitor.click("Save")
                 try await visitor.sees("Change this schedule?", in: "dialog")
                 try await visitor.dismiss(after: "Yes", "in the meantime")
-                #expect(try await store.schedule(named: "backup")?.subject == "bolt")
+                #expect(try await store.schedule(named: "backup")?.jobOptions.subject == "bolt")
 
                 try await visitor.open("/schedules?name=backup", showing: "Latest runs")
                 try await visitor.act("Remove", "The schedule was removed")

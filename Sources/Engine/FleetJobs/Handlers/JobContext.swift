@@ -97,7 +97,7 @@ public struct JobContext: Sendable {
     /// Creates a context. Users test their handlers with a `JobRunner`, which does this.
     ///
     /// - Parameters:
-    ///   - revisions: `gaia.job.revisions`.
+    ///   - revisions: `gaia.job_revision.revisions`.
     ///   - locks: the source of locks. The default works without a fleet.
     ///   - limits: the source of limits. The default works without a fleet and limits nothing.
     ///   - workflows: enqueues jobs and reads upstream results. Without it, both throw.

@@ -102,7 +102,8 @@ public struct JobDocument: Sendable, Equatable {
 
     private init(reading text: Substring.UTF8View) throws(InvalidJobDocument) {
         let fields = try DocumentFields(
-            text, of: "a job", known: Self.names, keepingNull: ["payload"], otherwise: "a job must be a JSON object")
+            text, of: "a job", known: Self.members, keepingNull: ["payload"], otherwise: "a job must be a JSON object"
+        )
         guard let typeName = try fields.string("type") else { throw InvalidJobDocument("'type' is missing") }
         guard let key = try fields.string("key") else {
             throw InvalidJobDocument("'key' is missing; it is the idempotency key")
@@ -112,39 +113,19 @@ public struct JobDocument: Sendable, Equatable {
         let type: JobType
         do { type = try JobType(validating: typeName) } catch { throw InvalidJobDocument(error.description) }
         if let flaw = Job.flaw(inKey: key) { throw InvalidJobDocument(flaw) }
-        var backoff: Backoff?
-        if let text = try fields.string("backoff") {
-            do { backoff = try Backoff(parsing: text) } catch { throw InvalidJobDocument(error.description) }
-        }
-        let delayMax = Int(Self.delayMax.milliseconds)
-        let delay = try fields.integer("delay_ms", 0...delayMax)
         self.payload = String(Substring(payload))
-        var job = Job(
-            type: type, key: key, payload: Array(payload), replyTo: try fields.string("reply_to"),
-            correlationID: try fields.string("correlation_id"), subject: try fields.string("subject"),
-            deadline: try fields.integer("deadline_ms", 1...delayMax).map { .milliseconds($0) },
-            attemptsMax: try fields.integer("max_attempts", 1...RetryPolicy.attemptsCeiling), backoff: backoff,
-            run: try fields.string("run"))
-        if let flaw = Job.flaw(inRun: job.run) { throw InvalidJobDocument(flaw) }
-        if let text = fields["headers"] {
-            job.headers = try JobHeaders.read(RawJSON(unchecked: String(Substring(text))))
+        var job = Job(type: type, key: key, payload: Array(payload))
+        var unreadable: InvalidJobDocument?
+        job.options = JobOptions(fields, flaw: &unreadable)
+        if let unreadable { throw unreadable }
+        if let flaw = Job.flaw(inRun: job.run) ?? JobHeaders.flaw(in: job.headers) ?? job.flawInOptions {
+            throw InvalidJobDocument(flaw)
         }
-        job.expiry = try JobExpiry(
-            at: fields.string("expires_at"),
-            after: fields.integer("expires_in_ms", 1...delayMax).map { .milliseconds($0) })
-        let debounceTimes = 1...Int(JobGroup.Debounce.timeMax.milliseconds)
-        try job.setOrder(
-            priority: fields.integer("priority", Job.priorities), group: fields.string("group"),
-            onFailure: fields.string("group_failure"),
-            debounce: fields.integer("debounce_ms", debounceTimes).map { .milliseconds($0) },
-            debounceMax: fields.integer("debounce_max_ms", debounceTimes).map { .milliseconds($0) })
         for (name, value) in [
             ("reply_to", job.replyTo), ("correlation_id", job.correlationID), ("subject", job.subject),
         ] {
             if let value, let flaw = Job.flaw(inShortText: value) { throw InvalidJobDocument("'\(name)' \(flaw)") }
         }
-        job.delay = delay.map { .milliseconds($0) }
-        if let text = fields["after"] { job.after = try Upstream.list(compact: text) }
         self.job = job
         cron = if let text = fields["cron"] { try CronRequest(compact: text) } else { nil }
         if cron != nil { try Self.checkSchedule(fields, key) }
@@ -179,12 +160,6 @@ public struct JobDocument: Sendable, Equatable {
         do { text = try RawJSON(jobs: bytes).text } catch { throw InvalidJobDocument(error.description) }
         try self.init(compact: text[...].utf8)
     }
-
-    private static let names = [
-        "type", "key", "payload", "delay_ms", "deadline_ms", "max_attempts", "reply_to", "correlation_id", "subject",
-        "backoff", "priority", "group", "group_failure", "debounce_ms", "debounce_max_ms", "cron", "after",
-        "run", "expires_at", "expires_in_ms", "headers",
-    ]
 }
 
 extension JobDocument {
@@ -208,29 +183,9 @@ extension JobDocument {
                 text.member("overlap", cron.overlap.rawValue)
                 text.endObject()
             }
-            switch job.expiry {
-            case .at(let date): text.member("expires_at", RFC3339.text(date) ?? "\(date)")
-            case .after(let duration): text.member("expires_in_ms", duration.milliseconds)
-            case nil: break
-            }
-            if let deadline = job.deadline { text.member("deadline_ms", deadline.milliseconds) }
-            if let attemptsMax = job.attemptsMax { text.member("max_attempts", attemptsMax) }
-            if let replyTo = job.replyTo { text.member("reply_to", replyTo) }
-            if let correlationID = job.correlationID { text.member("correlation_id", correlationID) }
-            if let subject = job.subject { text.member("subject", subject) }
-            if let run = job.run { text.member("run", run) }
-            if let headers = JobHeaders.text(job.headers) { text.member("headers", json: headers) }
+            job.options.write(to: &text)
+            if hasPriority, job.priority == 0 { text.member("priority", 0) }
             if hasSender, let producer = job.producer { text.member("sender", producer) }
-            if let backoff = job.backoff { text.member("backoff", backoff.description) }
-            if hasPriority || job.priority != 0 { text.member("priority", job.priority) }
-            if let group = job.group {
-                text.member("group", group.name)
-                if group.onFailure != .block { text.member("group_failure", group.onFailure.rawValue) }
-                if let debounce = group.debounce {
-                    text.member("debounce_ms", debounce.quietTime.milliseconds)
-                    text.member("debounce_max_ms", debounce.delayMax.milliseconds)
-                }
-            }
             if !after.isEmpty { text.member("after", json: after.document) }
         }.text
     }
@@ -264,6 +219,14 @@ package struct DocumentFields {
         }
         for member in members where member.value.elementsEqual("null".utf8) && !keepingNull.contains(member.name) {
             fields[member.name] = nil
+        }
+    }
+
+    /// The members of an object that the fleet has written, whatever their names. Any other text has none.
+    init(stored text: String?) {
+        guard let text, let json = try? RawJSON(jobs: Array(text.utf8)) else { return }
+        for member in JSONSlices.members(of: json.text[...].utf8) ?? [] where !member.value.elementsEqual("null".utf8) {
+            fields[member.name] = member.value
         }
     }
 

@@ -37,16 +37,10 @@ public struct JobGroup: Sendable, Equatable {
     public init(_ name: String, onFailure: FailureRule = .block, debounce: Debounce? = nil) {
         (self.name, self.onFailure, self.debounce) = (name, onFailure, debounce)
     }
-}
 
-extension Job {
-    package static let priorities = -100...100
-
-    /// Sets and checks the options that need the backlog. Every entrance calls this; `gaia.check_order` has the same rules in SQL.
-    package mutating func setOrder(
-        priority: Int?, group name: String?, onFailure: String?, debounce: Duration?, debounceMax: Duration?
-    ) throws(InvalidJobDocument) {
-        guard let rule = JobGroup.FailureRule(rawValue: onFailure ?? "block") else {
+    /// Reads the four options that every entrance has. Nil if none is given.
+    init?(name: String?, onFailure: String?, debounce: Duration?, debounceMax: Duration?) throws(InvalidJobDocument) {
+        guard let rule = FailureRule(rawValue: onFailure ?? "block") else {
             throw InvalidJobDocument("the rule for a failure in a group must be 'block' or 'skip'")
         }
         if debounce == nil, debounceMax != nil {
@@ -56,11 +50,21 @@ extension Job {
         if name == nil, onFailure != nil {
             throw InvalidJobDocument("a rule for a failure in a group needs a group; name one")
         }
+        guard let name else { return nil }
+        self.init(name, onFailure: rule, debounce: debounce.map { Debounce(quietTime: $0, delayMax: debounceMax) })
+    }
+}
+
+extension Job {
+    package static let priorities = -100...100
+
+    /// Sets and checks the options that need the backlog. `gaia.checked_order` has the same rules in SQL.
+    package mutating func setOrder(
+        priority: Int?, group name: String?, onFailure: String?, debounce: Duration?, debounceMax: Duration?
+    ) throws(InvalidJobDocument) {
+        group = try JobGroup(name: name, onFailure: onFailure, debounce: debounce, debounceMax: debounceMax)
         self.priority = priority ?? 0
         priorityMark.isSet = priority != nil
-        group = name.map {
-            JobGroup($0, onFailure: rule, debounce: debounce.map { .init(quietTime: $0, delayMax: debounceMax) })
-        }
         if let flawInOptions { throw InvalidJobDocument(flawInOptions) }
     }
 

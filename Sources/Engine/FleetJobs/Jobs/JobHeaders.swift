@@ -31,6 +31,13 @@ package enum JobHeaders {
 
     /// Reads and checks a JSON object. A header that is null counts as absent.
     package static func read(_ json: RawJSON) throws(InvalidJobDocument) -> [String: String] {
+        let headers = try texts(in: json)
+        if let flaw = flaw(in: headers) { throw InvalidJobDocument(flaw) }
+        return headers
+    }
+
+    /// Like ``read(_:)``, but checks only that the values are strings.
+    static func texts(in json: RawJSON) throws(InvalidJobDocument) -> [String: String] {
         let shape = InvalidJobDocument(#"the headers must be an object of strings, such as {"tenant": "acme"}"#)
         guard let members = json.members else { throw shape }
         var headers: [String: String] = [:]
@@ -38,7 +45,6 @@ package enum JobHeaders {
             guard let text = value.string else { throw shape }
             headers[name] = text
         }
-        if let flaw = flaw(in: headers) { throw InvalidJobDocument(flaw) }
         return headers
     }
 

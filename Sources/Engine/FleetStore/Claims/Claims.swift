@@ -30,8 +30,22 @@ package struct ClaimRequest: Sendable {
     /// Whether the job has come from the ledger. It only saves a statement: the answer is the same if it is wrong.
     var isStored: Bool
 
-    /// Whether `SQL.claimNew` is likely to claim it.
-    fileprivate var isPlain: Bool { !isStored && job.run == nil && job.deadline == nil }
+    /// Whether `SQL.claimNew` can store all its options, and is likely to claim it.
+    fileprivate var isPlain: Bool {
+        if isStored { return false }
+        var others = job.options
+        (others.replyTo, others.correlationID, others.subject, others.headers) = (nil, nil, nil, [:])
+        (others.attemptsMax, others.backoff) = (nil, nil)
+        if others.priority == 0 { others.priority = nil }
+        return others == JobOptions()
+    }
+
+    /// The job's options for the ledger, which gets ``attemptsMax`` separately.
+    package var storedOptions: String? {
+        var job = job
+        job.attemptsMax = nil
+        return job.storedOptions
+    }
 
     package init(
         job: Job, payload: String, attemptsMax: Int, isRepeatable: Bool = true, publishedAt: Int64? = nil,
@@ -189,7 +203,7 @@ extension FleetStore {
         let query = SQL.claim(
             subsystems: requests.map { $0.job.type.subsystem }, keys: requests.map { $0.job.key },
             types: requests.map { $0.job.type.name }, payloads: requests.map { $0.payload },
-            options: requests.map { $0.job.storedOptions }, producers: requests.map { $0.job.producer },
+            options: requests.map { $0.storedOptions }, producers: requests.map { $0.job.producer },
             attemptsMax: requests.map { $0.attemptsMax }, repeatable: requests.map { $0.isRepeatable },
             publishedAts: requests.map { $0.publishedAt.map(PostgresTimestamp.init(milliseconds:)) },
             lostTokens: requests.map { lostTokens[$0.job.identity] }, worker: owner.worker, epoch: owner.epoch)

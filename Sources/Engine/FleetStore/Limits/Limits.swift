@@ -172,8 +172,8 @@ extension FleetStore {
     /// - Returns: false if the ledger does not have the attempt's outcome yet.
     package func discardWaiting(_ claim: ClaimID, as failure: JobFailure) async throws -> Bool {
         let query = SQL.discardWaiting(
-            subsystem: claim.identity.subsystem, key: claim.identity.key, token: claim.token, code: failure.code,
-            message: failure.message)
+            code: failure.code, message: failure.message, subsystem: claim.identity.subsystem, key: claim.identity.key,
+            token: claim.token)
         let lock = SQL.lockJob(subsystem: claim.identity.subsystem, key: claim.identity.key)
         return try await pool.execute(query.after(lock))?.state != JobState.running.rawValue
     }

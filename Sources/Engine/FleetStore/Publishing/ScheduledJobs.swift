@@ -77,7 +77,7 @@ extension FleetStore {
 
     private static func delivery(_ row: SQL.DueRow, _ payloadBytesMax: Int) throws -> DueDelivery {
         let identity = row.identity
-        guard let name = row.type, var payload = row.payload, let needsNormalising = row.needsNormalising,
+        guard let name = row.type, let payload = row.payload, let needsNormalising = row.needsNormalising,
             let bytes = row.bytes
         else {
             throw InvalidRow(description: "there is no such job")
@@ -87,33 +87,21 @@ extension FleetStore {
             throw InvalidRow(description: "its type \(type) does not belong to the subsystem \(identity.subsystem)")
         }
         if let flaw = Job.flaw(inKey: identity.key) { throw InvalidRow(description: flaw) }
+        var job = Job(type: type, key: identity.key, payload: Array(payload.utf8), producer: row.producer)
         // A flaw in one job must not hold up the others: `normalise` discards that job.
-        var (backoff, flaw) = Self.backoff(row.backoff)
+        var flaw = job.setOptions(stored: row.options).map { JobFlaw(code: "malformed", text: $0.description) }
         if needsNormalising, bytes > payloadBytesMax {
             flaw = JobFlaw(
                 code: "too-large",
                 text:
                     "the payload has \(bytes) bytes, the limit is \(payloadBytesMax) (limits.payload_bytes); only its beginning "
                     + "was kept; store large data elsewhere and let the job fetch it")
-            payload = JSONWriter.object { json in json.member("beginning", payload) }.text
-            backoff = nil
+            job.payload = JSONWriter.object { json in json.member("beginning", payload) }.bytes
+            job.backoff = nil
         }
         return DueDelivery(
-            job: Job(
-                type: type, key: identity.key, payload: Array(payload.utf8), replyTo: row.replyTo,
-                correlationID: row.correlationID, subject: row.subject, traceparent: row.traceparent,
-                backoff: backoff, run: row.run, headers: JobHeaders.stored(row.headers), producer: row.producer),
-            dueAt: row.dueAt, reason: row.reason, isForBacklog: row.isForBacklog,
+            job: job, dueAt: row.dueAt, reason: row.reason, isForBacklog: row.isForBacklog,
             needsNormalising: needsNormalising, flaw: flaw)
-    }
-
-    private static func backoff(_ text: String?) -> (Backoff?, JobFlaw?) {
-        guard let text else { return (nil, nil) }
-        do throws(InvalidBackoff) {
-            return (try Backoff(parsing: text), nil)
-        } catch {
-            return (nil, JobFlaw(code: "malformed", text: error.description))
-        }
     }
 
     /// Normalises payloads from SQL and stores them, and discards jobs that cannot run as given.
@@ -292,17 +280,8 @@ extension FleetStore {
         SQL.schedule(
             subsystems: requests.map { $0.job.type.subsystem }, keys: requests.map { $0.job.key },
             types: requests.map { $0.job.type.name }, payloads: requests.map { $0.payload },
-            replyTos: requests.map { $0.job.replyTo }, correlationIDs: requests.map { $0.job.correlationID },
-            subjects: requests.map { $0.job.subject }, traceparents: requests.map { $0.job.traceparent },
-            producers: requests.map { $0.job.producer }, attemptsMax: requests.map { $0.job.attemptsMax ?? 0 },
-            delays: requests.map { $0.delay ?? .zero }, deadlines: requests.map { $0.job.deadline },
-            backoffs: requests.map { $0.job.backoff?.description },
-            priorities: requests.map { Int(Int32(clamping: $0.job.priority)) },
-            groups: requests.map { $0.job.group?.name }, groupSkips: requests.map { $0.job.group?.onFailure == .skip },
-            debounces: requests.map { $0.job.group?.debounce?.quietTime },
-            debouncesMax: requests.map { $0.job.group?.debounce?.delayMax }, runs: requests.map { $0.job.run },
-            expiresAts: requests.map { $0.job.expiry.map { PostgresTimestamp(milliseconds: $0.time) } },
-            expiresInDelay: requests.map(\.expiresInDelay), headers: requests.map { JobHeaders.text($0.job.headers) },
+            options: requests.map { $0.job.storedOptions }, producers: requests.map { $0.job.producer },
+            delays: requests.map { $0.delay ?? .zero }, expiresInDelay: requests.map(\.expiresInDelay),
             isPublished: requests.map { isPublishing && $0.isForQueue })
     }
 

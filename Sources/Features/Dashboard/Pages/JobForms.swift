@@ -99,7 +99,7 @@ extension DashboardPages {
             return WebPage(title: title, menu: "/schedules", content: "<header><h1>\(text)</h1></header>\(chooser)")
         }
         let values = try Self.editable(
-            schedule?.options ?? ["catch_up": CronCatchUp.last.rawValue, "overlap": CronOverlap.allow.rawValue])
+            schedule?.formValues ?? ["catch_up": CronCatchUp.last.rawValue, "overlap": CronOverlap.allow.rawValue])
         let times = JobOption.html((schedule == nil ? [.scheduleName] : []) + JobOption.times, values)
         let inputs: HTML = """
             \(HTML.section("Schedule", times))\(try await payloadSection(name, schedule?.payload))\
@@ -129,7 +129,7 @@ extension DashboardPages {
 
     /// A form names what it was made from, so that it does not undo what somebody else has changed since.
     private static func version(of schedule: CronRecord) -> String {
-        Digest.sha256("\(schedule.options.sorted { $0.key < $1.key }) \(schedule.type) \(schedule.payload)")
+        Digest.sha256("\(schedule.formValues.sorted { $0.key < $1.key }) \(schedule.type) \(schedule.payload)")
     }
 
     func setSchedule() async throws -> Action {

@@ -45,21 +45,22 @@ package struct ScheduleView: Codable, Sendable {
         }
         (name, every, zone, type) = (record.name, record.expression, record.zone, record.type)
         (catchUp, overlap, state, nextAt) = (record.catchUp, record.overlap, record.state, record.nextAt)
-        (deadlineMs, backoff, maxAttempts) = (record.deadline?.milliseconds, record.backoff, record.attemptsMax)
         (fault, waitsFor, lastAt) = (record.fault, record.waitsFor, record.lastAt)
         (paused, skipped) = (record.paused, record.skipped)
         let level = context.access.level(of: record.type)
-        let readable = level < .masked ? nil : record
+        let options = record.jobOptions
+        let readable = level < .masked ? nil : options
         func shown(_ json: String, _ mask: ViewerMask?) -> RawJSON {
             RawJSON(unchecked: level == .whole ? json : (mask ?? .shapes).json(json))
         }
-        payload = (readable?.payload).map { shown($0, masks[record.type]?.payload) }
-        headers = JobHeaders.text(JobHeaders.stored(readable?.headers)).map { shown($0, nil) }
+        payload = level < .masked ? nil : shown(record.payload, masks[record.type]?.payload)
+        headers = JobHeaders.text(readable?.headers ?? [:]).map { shown($0, nil) }
         (replyTo, correlationId, subject) = (readable?.replyTo, readable?.correlationID, readable?.subject)
-        (priority, group, groupFailure) = (record.priority, readable?.group?.name, record.group?.onFailure.rawValue)
-        expiresInMs = record.expiresIn?.milliseconds
-        debounceMs = record.group?.debounce?.quietTime.milliseconds
-        debounceMaxMs = record.group?.debounce?.delayMax.milliseconds
+        (group, groupFailure) = (readable?.group?.name, options.group?.onFailure.rawValue)
+        (priority, backoff, maxAttempts) = (options.priority ?? 0, options.backoff?.description, options.attemptsMax)
+        (deadlineMs, expiresInMs) = (options.deadline?.milliseconds, options.expiry?.duration?.milliseconds)
+        debounceMs = options.group?.debounce?.quietTime.milliseconds
+        debounceMaxMs = options.group?.debounce?.delayMax.milliseconds
     }
 
     /// Such as `26 of 26 failed`. It counts the runs that have succeeded or failed; nil if there are none.
@@ -279,9 +280,10 @@ package struct RunSchedule: ChangingOperation, NamesSchedule {
         let (type, payload) = try (JobType(validating: schedule.type), RawJSON(schedule.payload).text)
         try caller.require(Grant("enqueue", type.name))
         try context.settings.features.refuseInternal(type)
-        let job = Job(type: type, key: name, payload: Array(payload.utf8), subject: schedule.subject)
+        let options = schedule.jobOptions
+        let job = Job(type: type, key: name, payload: Array(payload.utf8), subject: options.subject)
         do {
-            if let group = schedule.group { try caller.require(group: group.name, of: type) }
+            if let group = options.group { try caller.require(group: group.name, of: type) }
             try await context.admit(payloadOf: JobDocument(job: job, payload: payload, delay: nil))
         } catch let refusal as Problem
             where refusal.code == "missing_grant" && context.access.level(of: type.name) < .masked

@@ -2,7 +2,7 @@ import FleetModel
 import FleetStore
 import PostgresClient
 
-/// The jobs or steps that a retry treats alike. retry.functions.sql has the rules and the reasons.
+/// The jobs or steps that a retry treats alike. judging.functions.sql has the rules and the reasons.
 package struct RetryLine: Sendable {
     package enum Action: String, Codable, Sendable, CaseIterable, PostgresText { case run, `repeat`, keep, leave }
 
