@@ -14,15 +14,28 @@ grant usage on schema fixture to public;
 create or replace function fixture.selects(names text[], name text) returns boolean
 language sql immutable as $$ select names is null or name = any (names) $$;
 
+-- Locks and attaches jobs, and gives them a row in a table such as gaia.job_order if they have none. You can then update that row.
+create or replace function fixture.provide_rows(relation regclass, keys text[] default null) returns void
+language plpgsql as $$
+declare
+    -- Only this table has a column without a default.
+    names constant text := 'subsystem, key' || case when relation = 'gaia.job_family'::regclass then ', created_at' else '' end;
+begin
+    perform from gaia.job where fixture.selects(keys, key) order by subsystem, key for no key update;
+    update gaia.job set is_plain = false where is_plain and fixture.selects(keys, key);
+    execute format('insert into %s (%s) select %2$s from gaia.job where fixture.selects($1, key) on conflict do nothing', relation, names)
+    using keys;
+end $$;
+
 -- Time passes ---------------------------------------------------------------------------------------------------------------------------
 
 -- The times that a test can move. `named_by` is the column that `names` refers to.
 create or replace view fixture.timer (name, relation, time_column, named_by) as values
     ('job created',           'gaia.job',              'created_at',      'key'),
-    ('job ending',            'gaia.job',              'ending_since',    'key'),
+    ('job ending',            'gaia.job_steps',        'ending_since',    'key'),
     ('job delay',             'gaia.job',              'not_before',      'key'),
-    ('job expiry',            'gaia.job',              'expires_at',      'key'),
-    ('job deadline',          'gaia.job',              'deadline_at',     'key'),
+    ('job expiry',            'gaia.job_deadline',     'expires_at',      'key'),
+    ('job deadline',          'gaia.job_deadline',     'deadline_at',     'key'),
     ('job claimed',           'gaia.job',              'claimed_at',      'key'),
     ('job finished',          'gaia.job',              'finished_at',     'key'),
     ('message seen',          'gaia.job',              'message_seen_at', 'key'),
@@ -80,6 +93,28 @@ create or replace view fixture.timer (name, relation, time_column, named_by) as 
     ('usability review',      'usability.upkeep',      'review_due_at',   null);
 grant select on fixture.timer to public;
 
+-- Lists jobs again in gaia.job_batch, after their created_at has changed or they were filed. Jobs with the same time share a row.
+create or replace function fixture.relist_jobs(names text[], only_subsystem text default null) returns void
+language sql as $$
+    with unlisted as (
+        delete from gaia.job_batch where (names is null or keys && names) and subsystem = coalesce(only_subsystem, subsystem)
+        returning subsystem, keys, created_at
+    ), listed as (
+        select subsystem, key, type, created_at, details_removed from gaia.job
+        where fixture.selects(names, key) and subsystem = coalesce(only_subsystem, subsystem)
+        union
+        select job.subsystem, job.key, type, job.created_at, details_removed
+        from unlisted, unnest(keys) as other (key), gaia.job_by_key(unlisted.subsystem, other.key) job
+        where job.created_at = unlisted.created_at
+    )
+    insert into gaia.job_batch (is_single, created_at, hash, subsystem, type, keys, kept_as)
+    select count(*) = 1, created_at, gaia.key_hash(subsystem, min(key)), subsystem, type, array_agg(key order by key),
+        case when filed_key is null then case when details_removed then 'succeeded' else 'details' end end
+    from listed, lateral (select (select key from gaia.kept_job where key = listed.key and subsystem = listed.subsystem)) filed (filed_key)
+    group by created_at, subsystem, type, details_removed, filed_key
+    on conflict do nothing
+$$;
+
 -- For `set_time` and `age`. In `new_time`, %1$I is the old time and $1 is `value`.
 create or replace function fixture.move_timer(timer_name text, new_time text, value anyelement, names text[]) returns void
 language plpgsql as $$
@@ -90,14 +125,21 @@ begin
     if not found then
         raise 'fixture.timer has no row "%"', timer_name;
     end if;
+    -- A test can set the deadline or the expiry of a job that was sent without one.
+    if timer.relation = 'gaia.job_deadline' and new_time = '$1' then
+        perform fixture.provide_rows(timer.relation, names);
+    end if;
     execute format('update %s set %I = %s where %s', timer.relation, timer.time_column, format(new_time, timer.time_column),
         case when names is null then 'true' else format('%I::text = any ($2)', timer.named_by) end)
     using value, names;
-    -- A child names its parent by the time of its creation.
     if timer_name = 'job created' then
-        execute format('update gaia.job set parent_created_at = %s where parent_key is not null and fixture.selects($2, parent_key)',
+        execute format('update gaia.job_family set created_at = %s where fixture.selects($2, key)', format(new_time, 'created_at'))
+        using value, names;
+        -- A child names its parent by the time of its creation.
+        execute format('update gaia.job_family set parent_created_at = %s where parent_key is not null and fixture.selects($2, parent_key)',
             format(new_time, 'parent_created_at'))
         using value, names;
+        perform fixture.relist_jobs(names);
     end if;
 end $$;
 
@@ -116,13 +158,36 @@ language sql as $$ select fixture.move_timer(timer, '%1$I - $1', span, names) $$
 create or replace function fixture.shorten_lease(span interval, names text[] default null) returns void
 language sql as $$ update gaia.worker set lease_until = renewed_at + span where fixture.selects(names, name) $$;
 
--- Retention finds a job by `kept_from`. So it would miss a job that a test has aged, or that it has postponed itself.
+-- Retention finds a job by its created_at, or by its `kept_from` if it is filed. So it would miss a job whose end a test has moved to
+-- before those times, or that it has postponed itself. We skip locked jobs.
 create or replace function fixture.show_aged_jobs_to_retention() returns void
-language sql as $$
-    update gaia.job set kept_from = coalesce(finished_at, created_at)
-    where ctid = any (array(
-        select ctid from gaia.job where kept_from > finished_at or kept_from > created_at and finished_at is null for update skip locked))
-$$;
+language plpgsql as $$
+declare
+    aged record;
+begin
+    for aged in
+        select subsystem, array_agg(key) as keys, array_agg(key) filter (where not is_plain) as attached
+        from (
+            select subsystem, key, is_plain from gaia.job
+            where finished_at < created_at and not exists (select from gaia.kept_job where key = job.key and subsystem = job.subsystem)
+            for update skip locked) locked
+        group by subsystem
+    loop
+        -- A plain job stays plain, so that retention takes the same way as in a real fleet.
+        update gaia.job_family set parent_created_at = parent.finished_at from gaia.job parent
+        where (parent.subsystem, parent.key, parent.created_at) = (parent_subsystem, parent_key, parent_created_at)
+          and parent.subsystem = aged.subsystem and parent.key = any (aged.keys) and parent.is_plain;
+        update gaia.job set created_at = finished_at where subsystem = aged.subsystem and key = any (aged.keys) and is_plain;
+        perform gaia.file_jobs(aged.subsystem, aged.attached);
+        perform fixture.relist_jobs(aged.keys, aged.subsystem);
+    end loop;
+    update gaia.kept_job filed
+    set kept_from = (select coalesce(finished_at, created_at) from gaia.job_by_key(filed.subsystem, filed.key))
+    where exists (
+        select from gaia.job
+        where subsystem = filed.subsystem and key = filed.key and filed.kept_from > coalesce(finished_at, created_at)
+        for update skip locked);
+end $$;
 
 -- Results that the broker has refused are due for their last try. `revives` also selects those that have had it.
 create or replace function fixture.skip_to_last_publish(revives boolean default false) returns void
@@ -180,21 +245,37 @@ end $$;
 -- A job in any state, without a message, a scheduled row or a row in the backlog. `finished_at` applies only to a final state.
 create or replace function fixture.add_job(
     key text, state text, subsystem text default 'test', type text default 'test.do.v1', payload text default '{}',
-    payload_hash bytea default '', attempts_max int default 1, subject text default null, run text default null,
+    payload_hash bytea default null, attempts_max int default 1, subject text default null, run text default null,
     group_name text default null, priority int default 0, debounce interval default null, worker bigint default null,
     output text default null, errors jsonb default '[]', created_at timestamptz default now(), not_before timestamptz default null,
-    started_at timestamptz default null, claimed_at timestamptz default null, finished_at timestamptz default now(),
-    kept_from timestamptz default now()
+    started_at timestamptz default null, claimed_at timestamptz default null, finished_at timestamptz default now()
 ) returns void
-language sql as $$
+language plpgsql as $$
+declare
+    has_order constant boolean := priority <> 0 or group_name is not null or debounce is not null;
+begin
     insert into gaia.job (
-        subsystem, key, type, state, payload, payload_hash, attempts_max, subject, run, group_name, priority, debounce, debounce_max,
-        worker, epoch, output, errors, created_at, not_before, started_at, claimed_at, finished_at, kept_from)
+        subsystem, key, type, state, payload, payload_hash, attempts_max, subject, worker, epoch, output, errors, created_at, not_before,
+        started_at, claimed_at, finished_at, is_plain)
     values (
-        subsystem, key, type, state, payload, payload_hash, attempts_max, subject, run, group_name, priority, debounce, debounce,
-        worker, case when worker is not null then 1 end, output, errors, created_at, not_before, started_at, claimed_at,
-        case when state not in ('scheduled', 'queued', 'running', 'retrying') then finished_at end, kept_from)
-$$;
+        subsystem, key, type, state, payload, payload_hash, attempts_max, subject, worker, case when worker is not null then 1 end, output,
+        errors, created_at, not_before, started_at, claimed_at,
+        case when state not in ('scheduled', 'queued', 'running', 'retrying') then finished_at end,
+        not has_order and run is null and not exists (select from gaia.noted_key where hash = gaia.key_hash(subsystem, key)));
+    insert into gaia.job_batch (is_single, created_at, hash, subsystem, type, keys)
+    values (true, created_at, gaia.key_hash(subsystem, key), subsystem, type, array[key]);
+    if has_order then
+        insert into gaia.job_order (subsystem, key, priority, group_name, debounce, debounce_max)
+        values (subsystem, key, priority, group_name, debounce, debounce);
+    end if;
+    if run is not null then
+        insert into gaia.job_family (subsystem, key, created_at, run) values (subsystem, key, created_at, run);
+    end if;
+    if state in ('discarded', 'cancelled', 'indeterminate') then
+        perform gaia.count_outcome(type, state);
+    end if;
+    perform gaia.screen_jobs(array[subsystem], array[key]);
+end $$;
 
 -- A row that is due now. Its job need not exist.
 create or replace function fixture.add_scheduled_row(key text, reason text) returns void
@@ -204,6 +285,7 @@ language sql as $$ insert into gaia.scheduled_job (subsystem, key, due_at, reaso
 create or replace function fixture.add_step(key text, name text, number int, output text, finished_at timestamptz default now())
 returns void
 language sql as $$
+    select fixture.provide_rows('gaia.job_steps', array[key]);
     insert into gaia.step (subsystem, key, name, number, kind, state, token, output, started_at, finished_at)
     values ('test', key, name, number, 'step', 'succeeded', 1, output, now(), finished_at)
 $$;
@@ -214,6 +296,7 @@ language sql as $$
     values ('test', key, number, 1, number, now(), 1, 'info', message)
 $$;
 
+-- Only the row. The job is neither locked nor attached, so only the leader is sure to answer this waiter.
 create or replace function fixture.add_waiter(key text, reply_to text, correlation_id text, subsystem text default 'test') returns void
 language sql as $$ insert into gaia.waiter (subsystem, key, reply_to, correlation_id) values (subsystem, key, reply_to, correlation_id) $$;
 
@@ -240,20 +323,25 @@ language sql as $$
     update gaia.job set state = new_state, finished_at = now(), waits_for = null where keys is null or key in (select unnest(keys))
 $$;
 
--- The same for jobs from `gaia.enqueue` that the leader has not staged. They still have a due time, and their payload has no hash.
+-- The same for jobs from `gaia.enqueue` that the leader has not staged. They still have a due time, and are not normalised.
 create or replace function fixture.end_unstaged_jobs(new_state text, keys text[] default null) returns void
 language sql as $$
-    update gaia.job set state = new_state, finished_at = now(), waits_for = null, not_before = null, payload_hash = sha256('{}')
+    update gaia.job set state = new_state, finished_at = now(), waits_for = null, not_before = null, is_normalised = true
     where fixture.selects(keys, key)
 $$;
 
--- As if the leader had normalised the payloads.
-create or replace function fixture.set_payload_hash(new_hash bytea, keys text[] default null) returns void
-language sql as $$ update gaia.job set payload_hash = new_hash where fixture.selects(keys, key) $$;
+-- As if the leader had normalised the payloads, and had found nothing to change.
+create or replace function fixture.mark_normalised(keys text[] default null) returns void
+language sql as $$ update gaia.job set is_normalised = true where fixture.selects(keys, key) $$;
 
--- The payload is not checked, and its hash stays.
+-- The payload is not checked, but it is screened for erased people. A repeat of a normalised job must still have the earlier payload.
 create or replace function fixture.set_payload(new_payload text, keys text[] default null) returns void
-language sql as $$ update gaia.job set payload = new_payload where fixture.selects(keys, key) $$;
+language sql as $$
+    update gaia.job
+    set payload = new_payload, payload_hash = coalesce(payload_hash, case when is_normalised then gaia.text_hash(payload) end)
+    where fixture.selects(keys, key);
+    select gaia.screen_jobs(array_agg(subsystem), array_agg(key)) from gaia.job where fixture.selects(keys, key);
+$$;
 
 -- Call it before `end_jobs`, because the ledger notes the cause when a job is discarded.
 create or replace function fixture.set_errors(new_errors jsonb, keys text[] default null) returns void
@@ -263,13 +351,22 @@ create or replace function fixture.set_subject(new_subject text, keys text[] def
 language sql as $$ update gaia.job set subject = new_subject where fixture.selects(keys, key) $$;
 
 create or replace function fixture.set_run(new_run text, keys text[] default null) returns void
-language sql as $$ update gaia.job set run = new_run where fixture.selects(keys, key) $$;
+language sql as $$
+    select fixture.provide_rows('gaia.job_family', keys);
+    update gaia.job_family set run = new_run where fixture.selects(keys, key);
+$$;
 
 create or replace function fixture.set_group(new_group text, keys text[] default null) returns void
-language sql as $$ update gaia.job set group_name = new_group where fixture.selects(keys, key) $$;
+language sql as $$
+    select fixture.provide_rows('gaia.job_order', keys);
+    update gaia.job_order set group_name = new_group where fixture.selects(keys, key);
+$$;
 
 create or replace function fixture.mark_cleanup(keys text[] default null) returns void
-language sql as $$ update gaia.job set is_cleanup = true where fixture.selects(keys, key) $$;
+language sql as $$
+    select fixture.provide_rows('gaia.job_family', keys);
+    update gaia.job_family set is_cleanup = true where fixture.selects(keys, key);
+$$;
 
 -- As if the jobs had crashed their workers. `runs_alone` is what the leader decides after several crashes.
 create or replace function fixture.set_crashes(new_crashes int, keys text[] default null, runs_alone boolean default false) returns void
@@ -279,7 +376,9 @@ language sql as $$ update gaia.job set crashes = new_crashes, alone = alone or r
 create or replace function fixture.set_step_usage(new_steps int default null, new_bytes bigint default null, keys text[] default null)
 returns void
 language sql as $$
-    update gaia.job set steps = coalesce(new_steps, steps), step_bytes = coalesce(new_bytes, step_bytes) where fixture.selects(keys, key)
+    select fixture.provide_rows('gaia.job_steps', keys);
+    update gaia.job_steps set steps = coalesce(new_steps, steps), step_bytes = coalesce(new_bytes, step_bytes)
+    where fixture.selects(keys, key);
 $$;
 
 -- Every recorded step becomes a call of the job `callee`.
@@ -287,7 +386,8 @@ create or replace function fixture.turn_steps_into_calls(callee text, new_output
 language sql as $$
     update gaia.step
     set kind = 'call', child_subsystem = 'test', child_key = callee, output = new_output, state = coalesce(new_state, state);
-    update gaia.job set is_called = true where key = callee;
+    select fixture.provide_rows('gaia.job_family', array[callee]);
+    update gaia.job_family set is_called = true where key = callee;
 $$;
 
 create or replace function fixture.set_backlog_state(new_state text, keys text[] default null) returns void

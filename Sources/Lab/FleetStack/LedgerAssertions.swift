@@ -4,15 +4,14 @@ package enum LedgerAssertions {
     package static let sql = """
         alter table gaia.job drop constraint if exists job_complete, add constraint job_complete check (
             case state
-                when 'running' then num_nulls(worker, epoch, claimed_at, payload_hash) = 0
-                when 'queued' then payload_hash is not null
-                when 'retrying' then num_nulls(not_before, payload_hash) = 0
+                when 'running' then num_nulls(worker, epoch, claimed_at) = 0 and is_normalised
+                when 'queued' then is_normalised
+                when 'retrying' then not_before is not null and is_normalised
                 when 'scheduled' then not_before is not null
-                -- A job from SQL can end before its payload is normalised, and then has no hash.
+                -- A job from SQL can end before its payload is normalised.
                 else finished_at is not null end
             and (not details_removed or state in ('succeeded', 'cancelled'))
-            and (ends_as is null or state not in ('succeeded', 'discarded', 'cancelled'))
-            and (not is_undoing or ends_as is not null)
+            and not (is_plain and erased)
             and (not is_dropped or state = 'discarded')
             and case when waits_for is null then not_before < 'infinity' else state in ('scheduled', 'retrying') end)
         """

@@ -13,6 +13,7 @@
 ///  ObservedValue, eventually    wait for a condition, by notification or by polling, with a time limit
 ///  Program                runs the built executables
 ///  ../fixtures.sql        SQL functions that let time pass, lose rows and seed jobs
+///  ../ledger-views.sql    a job with all its rows, and the check that these rows agree
 ///  RawPublisher           sends frames that no correct client would send
 /// ```
 ///

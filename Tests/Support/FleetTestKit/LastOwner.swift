@@ -11,4 +11,12 @@ extension FleetStore {
         let row = try await pool.execute(statement, [.text(job.subsystem), .text(job.key)]).first
         return try WorkerEpoch(worker: row?.get(0) ?? 0, epoch: row?.get(1) ?? 0)
     }
+
+    /// What ``Ownership/place`` would be for a claim of this job now, for a test that does not keep its claims.
+    package func place(of job: JobIdentity) async throws -> String? {
+        let statement = PostgresStatement(
+            name: "test-place", sql: "select ctid::text from gaia.job where subsystem = $1 and key = $2 and is_plain")
+        let rows = try await pool.execute(statement, [.text(job.subsystem), .text(job.key)])
+        return try rows.first.map { try $0.get(0, as: String.self) }
+    }
 }

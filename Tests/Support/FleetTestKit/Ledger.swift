@@ -20,7 +20,7 @@ package struct Ledger: Sendable {
     ///   - migrated: whether to create the schema first.
     ///   - isAlone: whether the test has a server to itself, without autovacuum. Use it to count index entries, blocks or HOT updates.
     ///     A transaction that writes keeps old row versions alive in all databases of its server, so other tests would change these counts.
-    ///   - body: runs with the database, which is dropped afterwards.
+    ///   - body: runs with the database. Afterwards we check it with `fixture.flaw`, and drop it.
     package static func with(
         migrated: Bool = true, isAlone: Bool = false, _ body: @Sendable (Ledger) async throws -> Void
     ) async throws {
@@ -36,6 +36,9 @@ package struct Ledger: Sendable {
                 // Tests enqueue jobs of this subsystem without a worker.
                 if migrated { try await ledger.store.remember(subsystems: ["test"]) }
                 try await body(ledger)
+                guard migrated else { return }
+                let flaws = try await ledger.lines("select text from fixture.flaw limit 10")
+                #expect(flaws.isEmpty, "the tables of jobs disagree")
             }
         }
     }
@@ -88,7 +91,7 @@ extension Ledger {
     {
         let completion = Completion(
             identity: Self.identity(key), owner: try await store.lastOwner(of: Self.identity(key)),
-            token: ownership.token, attempt: ownership.attempt, settlement: settlement)
+            token: ownership.token, attempt: ownership.attempt, settlement: settlement, place: ownership.place)
         return try #require(try await store.complete([completion], worker: "w").first)
     }
 

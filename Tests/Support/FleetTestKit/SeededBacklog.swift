@@ -11,7 +11,7 @@ extension FleetStore {
         let list = "'{\(keys.joined(separator: ","))}'::text[]"
         try await pool.script(
             """
-            select fixture.add_job(key, 'queued', type => '\(type)', payload_hash => sha256('{}'), attempts_max => 5,
+            select fixture.add_job(key, 'queued', type => '\(type)', attempts_max => 5,
                 subject => nullif('\(subject)', ''), group_name => nullif('\(group)', ''), priority => \(priority),
                 debounce => nullif('\(debounce)', '')::interval)
             from unnest(\(list)) key;

@@ -22,7 +22,8 @@ extension FleetStore {
             answers.append(try await steps.write(write, step: name, of: ClaimID(job, token: ownership.token)))
         }
         let completion = Completion(
-            identity: job, owner: owner, token: ownership.token, attempt: ownership.attempt, settlement: end)
+            identity: job, owner: owner, token: ownership.token, attempt: ownership.attempt, settlement: end,
+            place: ownership.place)
         _ = try await complete([completion], worker: "player")
         return answers
     }

@@ -100,11 +100,15 @@ class Servers:
         assert done.returncode == status, done.stdout + done.stderr
         return done.stdout
 
+    def install_fixtures(self) -> None:
+        if not self.has_fixtures:
+            for name in "fixtures.sql", "ledger-views.sql":
+                self.connection.execute((ROOT / "Tests/Support" / name).read_bytes())
+            self.has_fixtures = True
+
     def fixture(self, call: str, *values: object) -> None:
         """Calls a function of Tests/Support/fixtures.sql. The first call creates them, so that the dump of a release has none."""
-        if not self.has_fixtures:
-            self.connection.execute((ROOT / "Tests/Support/fixtures.sql").read_bytes())
-            self.has_fixtures = True
+        self.install_fixtures()
         self.connection.execute(f"select fixture.{call}".encode(), values or None)
 
     def web(self, processes: Processes, port: int, lease_ms: int = 30_000, **settings: str) -> Process:
