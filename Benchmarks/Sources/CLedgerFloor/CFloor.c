@@ -210,12 +210,13 @@ char *gaia_floor_consume(
 
 // MARK: Database
 
-/// The keys and tokens of a batch as PostgreSQL array literals: {a,b,c}. These keys need no quotes.
+/// The keys, tokens and places of a batch as PostgreSQL array literals: {a,b,c}. These keys need no quotes.
 struct batch {
     int count;
     char (*keys)[key_bytes];
     char *key_array;
     char *token_array;
+    char *place_array;
 };
 
 static void open_batch(struct batch *batch, int limit) {
@@ -223,12 +224,14 @@ static void open_batch(struct batch *batch, int limit) {
     batch->keys = calloc((size_t)limit, key_bytes);
     batch->key_array = malloc((size_t)limit * (key_bytes + 1) + 3);
     batch->token_array = malloc((size_t)limit * 24 + 3);
+    batch->place_array = malloc((size_t)limit * 24 + 3);
 }
 
 static void close_batch(struct batch *batch) {
     free(batch->keys);
     free(batch->key_array);
     free(batch->token_array);
+    free(batch->place_array);
 }
 
 static char *open_ledger(const struct gaia_floor_ledger *ledger, PGconn **connection) {
@@ -259,16 +262,19 @@ static char *settle(PGconn *connection, struct batch *batch) {
         PQclear(claimed);
         return error;
     }
-    int key = PQfnumber(claimed, "key"), token = PQfnumber(claimed, "token");
-    char *keys = batch->key_array, *tokens = batch->token_array;
+    int key = PQfnumber(claimed, "key"), token = PQfnumber(claimed, "token"), place = PQfnumber(claimed, "place");
+    char *keys = batch->key_array, *tokens = batch->token_array, *places = batch->place_array;
     for (int row = 0; row < batch->count; row++) {
         keys += sprintf(keys, "%c%s", row == 0 ? '{' : ',', PQgetvalue(claimed, row, key));
         tokens += sprintf(tokens, "%c%s", row == 0 ? '{' : ',', PQgetvalue(claimed, row, token));
+        if (place >= 0) places += sprintf(places, "%c\"%s\"", row == 0 ? '{' : ',', PQgetvalue(claimed, row, place));
     }
     strcpy(keys, "}");
     strcpy(tokens, "}");
+    strcpy(places, "}");
     PQclear(claimed);
-    PGresult *completed = run(connection, "complete", 2, (const char *[]){batch->key_array, batch->token_array});
+    const char *values[] = {batch->key_array, batch->token_array, batch->place_array};
+    PGresult *completed = run(connection, "complete", place >= 0 ? 3 : 2, values);
     char *error = NULL;
     if (PQresultStatus(completed) != PGRES_TUPLES_OK || PQntuples(completed) != batch->count)
         error = failure("completed %d of %d jobs: %s", PQntuples(completed), batch->count, PQerrorMessage(connection));

@@ -23,6 +23,7 @@ struct gaia_floor_broker {
 
 /// The two statements of a job. `claim` takes keys (text[]) and returns the columns `key` and `token` for each claimed job.
 /// `complete` takes keys (text[]) and their tokens (int8[]) and returns a row for each completed job.
+/// If `claim` also returns the column `place`, then `complete` takes those (text[]) as its third parameter.
 struct gaia_floor_ledger {
     const char *_Nonnull connection;  // for PQconnectdb
     const char *_Nonnull claim;

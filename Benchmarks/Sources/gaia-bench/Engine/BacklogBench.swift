@@ -205,10 +205,12 @@ struct BacklogBench: Benchmark {
             let series = "generate_series(\(first), \(min(first + 4_999, count))) n"
             try await lab.store.pool.script(
                 """
-                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, subject, group_name)
-                select '\(Self.subsystem)', '\(keys)' || n, '\(NoopParameters.type)', 'queued', 10, \(payload), sha256(\(payload)),
-                    \(subject), \(group)
-                from \(series);
+                select count(*) from gaia.insert_jobs(array(
+                    select gaia.new_job(
+                        '\(Self.subsystem)', '\(keys)' || n, '\(NoopParameters.type)', \(payload),
+                        jsonb_strip_nulls(jsonb_build_object('max_attempts', 10, 'subject', (\(subject))::text, 'group', (\(group))::text)),
+                        'queued', is_attached => true)
+                    from \(series)));
                 select cardinality(gaia.admit('\(Self.subsystem)', array(select '\(keys)' || n from \(series))))
                 """)
         }

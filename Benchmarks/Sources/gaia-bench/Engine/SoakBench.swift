@@ -91,8 +91,8 @@ struct SoakBench: Benchmark {
         // The ledger keeps these hashes for 30 days, whatever the retention is. We let those days pass after a minute.
         try await lab.store.pool.script(
             """
-            update gaia.used_key set deleted_at = deleted_at - interval '30 days'
-            where deleted_at between now() - interval '1 day' and now() - interval '1 minute'
+            update gaia.noted_key set noted_at = noted_at - interval '30 days'
+            where reason = 'used' and noted_at between now() - interval '1 day' and now() - interval '1 minute'
             """)
         var sizes: [String: Int] = [:]
         var (tables, indexes, backlog) = (0, 0, 0)

@@ -189,12 +189,16 @@ extension FleetStore {
                 with sleeper as (
                     select md5(n::text) as key, now() + interval '1 day' * (1 + 29 * random()) as due
                     from generate_series(\(first + 1), \(min(first + 50_000, count))) n
-                ), jobs as (
+                ), added as (
                     insert into gaia.job (
-                        subsystem, key, type, state, attempts_max, token, worker, epoch, payload, payload_hash, claimed_at, not_before,
-                        due_at, steps, waits_for)
-                    select 'gaia', key, '\(NoopParameters.type)', 'scheduled', 10, 1, 0, 1, '{}', sha256('{}'), now(), due, due, 1, 'step'
+                        subsystem, key, type, state, attempts_max, token, worker, epoch, payload, claimed_at, not_before, due_at, waits_for)
+                    select 'gaia', key, '\(NoopParameters.type)', 'scheduled', 10, 1, 0, 1, '{}', now(), due, due, 'step'
                     from sleeper
+                    returning *
+                ), listed as (
+                    \(Self.listAdded)
+                ), summaries as (
+                    insert into gaia.job_steps (subsystem, key, steps) select 'gaia', key, 1 from sleeper
                 ), steps as (
                     insert into gaia.step (subsystem, key, name, number, kind, state, token, awaited_by, started_at, until)
                     select 'gaia', key, 'sleep', 1, 'sleep', 'waiting', 1, 1, now(), due from sleeper
@@ -203,7 +207,7 @@ extension FleetStore {
                 """)
         }
         // Otherwise this work would fall into the first turns.
-        try await pool.script("vacuum analyze gaia.job, gaia.step, gaia.scheduled_job")
+        try await pool.script("vacuum analyze gaia.job, gaia.job_batch, gaia.job_steps, gaia.step, gaia.scheduled_job")
         try await pool.script("checkpoint")
     }
 }

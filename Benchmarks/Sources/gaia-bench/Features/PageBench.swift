@@ -116,14 +116,21 @@ extension FleetStore {
             showProgress(start - 1, of: count, "jobs with a subject")
             try await pool.script(
                 """
-                insert into gaia.job (
-                    subsystem, key, type, state, attempt, attempts_max, token, payload, payload_hash, created_at, started_at, claimed_at,
-                    finished_at, output, subject, run)
-                select 'gaia', md5(n::text), 'gaia.noop.v1', 'succeeded', 1, 10, 1, '{}', sha256('{}'), t, t, t, t, 'null',
-                    'customer-' || n % 10000, 'run-' || case when n <= 17000 then (n % 17 >= 5)::int else n / 100 end
-                from (
+                with numbered as (
                     select n, now() - random() * interval '14 days' as t
-                    from generate_series(\(start), \(min(start + 99_999, count))) n) s
+                    from generate_series(\(start), \(min(start + 99_999, count))) n
+                ), added as (
+                    insert into gaia.job (
+                        subsystem, key, type, state, attempt, attempts_max, token, payload, created_at, started_at, claimed_at, finished_at,
+                        output, subject)
+                    select 'gaia', md5(n::text), 'gaia.noop.v1', 'succeeded', 1, 10, 1, '{}', t, t, t, t, 'null', 'customer-' || n % 10000
+                    from numbered
+                    returning *
+                ), families as (
+                    insert into gaia.job_family (subsystem, key, created_at, run)
+                    select 'gaia', md5(n::text), t, 'run-' || case when n <= 17000 then (n % 17 >= 5)::int else n / 100 end from numbered
+                )
+                \(Self.listAdded)
                 """)
         }
     }
@@ -134,13 +141,13 @@ extension FleetStore {
     fileprivate func fillFanOuts() async throws -> String {
         try await pool.script(
             """
-            with ends as (select run, min(key) as first, max(key) as last from gaia.job where run in ('run-0', 'run-1') group by run)
+            with ends as (select run, min(key) as first, max(key) as last from gaia.job_family where run in ('run-0', 'run-1') group by run)
             insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, state, progress, acyclic)
             select 'gaia', edge.key, 'gaia', edge.upstream, true, 'closed', 'done', true
-            from ends join gaia.job using (run), lateral (values (job.key, first), (last, job.key)) edge (key, upstream)
+            from ends join gaia.job_family job using (run), lateral (values (job.key, first), (last, job.key)) edge (key, upstream)
             where job.key not in (first, last)
             """)
-        try await pool.script("vacuum analyze gaia.dependency")
+        try await pool.script("vacuum analyze gaia.dependency, gaia.job_family")
         return try await run(named: "run-0")?.jobs.first(where: { $0.after.count == 1 })?.identity.key ?? ""
     }
 

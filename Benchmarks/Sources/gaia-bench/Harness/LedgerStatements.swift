@@ -43,8 +43,12 @@ extension FleetStore {
             PostgresStatement(
                 name: "gaia-lost-noop",
                 sql: """
-                    insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash, message_seen_at)
-                    values ('gaia', $1, '\(NoopParameters.type)', 'queued', 0, '{}', sha256('{}'), now())
+                    with added as (
+                        insert into gaia.job (subsystem, key, type, state, attempts_max, payload, message_seen_at, is_plain)
+                        values ('gaia', $1, '\(NoopParameters.type)', 'queued', 0, '{}', now(), true)
+                        returning *
+                    )
+                    \(Self.listAdded)
                     """), [.text(key)])
     }
 
@@ -91,7 +95,7 @@ extension FleetStore {
 
 /// Two statements that claim and complete jobs, for a benchmark loop that does nothing else. They use either the fleet's own
 /// tables or the smallest possible table. `claim` takes keys ($1) and returns them with their tokens; `complete` takes keys and
-/// tokens.
+/// tokens, and also places if `claim` returns them.
 struct FloorStatements: Sendable {
     let claim, complete: String
 
@@ -132,19 +136,19 @@ extension FleetStore {
         let (id, epoch): (Int64, Int32) = try (worker.get("id"), worker.get("epoch"))
         let type = NoopParameters.type.name
         func repeated(_ value: String) -> String { "array_fill(\(value), array[cardinality($1::text[])])" }
-        let nothing = repeated("null::text")
+        let nothing = "array[]::text[]"
         let claim = Self.filled(
             Self.claimAndCompleteSQL.claim,
             [
-                "\(id)", "\(epoch)",
-                repeated("'gaia'::text"), "$1::text[]", repeated("'\(type)'::text"), repeated("'{}'::text"), nothing,
-                nothing, nothing, nothing, nothing, repeated("10::int4"), repeated("true"), nothing, repeated("now()"),
+                "\(id)", "\(epoch)", "array['*', 'gaia', '\(type)']", repeated("'gaia'::text"), "$1::text[]", nothing,
+                repeated("'\(type)'::text"), repeated("'{}'::text"), nothing, nothing, nothing, nothing, nothing,
+                repeated("10::int4"), repeated("true"), nothing, repeated("now()"),
             ])
         let complete = Self.filled(
             Self.claimAndCompleteSQL.complete,
             [
-                repeated("'gaia'::text"), "$1::text[]", "$2::int8[]", repeated("'null'::text"),
-                repeated("\(id)::int8"), repeated("\(epoch)::int4"),
+                repeated("'gaia'::text"), "$1::text[]", "$2::int8[]", "$3::text[]", repeated("'null'::text"),
+                "\(id)", "\(epoch)",
             ])
         return FloorStatements(claim: claim, complete: complete)
     }
