@@ -205,6 +205,7 @@ def main() -> int:
             print(f"the histories lack: {', '.join(gaps)}")
         tally = run_cases(lanes, cases, lambda _: PATIENCE, options.keep_going)
         faults = logged(lanes, FAULT_IN_SQL)
+        faults += [text for (text,) in lanes[0].database.execute("select text from fixture.flaw limit 10")]
         errors = logged(lanes, re.compile(r"^\d.{,40}\b(error|critical)\b")) if tally.failures else []
         print(*(f"{line}\n" for line in faults + errors), sep="", end="")
         if tally.failures and not options.keep_going:

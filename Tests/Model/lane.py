@@ -76,6 +76,7 @@ class Lane:
         self.token = servers.gaia("token", "add", name, "--grant=*").strip()
         self.http = urllib3.PoolManager(headers={"Authorization": f"Bearer {self.token}"}, timeout=PATIENCE, retries=False)
         self.database = psycopg.connect(servers.database_url, autocommit=True)
+        servers.install_fixtures()
         # For `pass_time`: the tables whose rows belong to jobs, each with its times.
         self.tables = self.database.execute("""
             select relname::text, array_agg(attname::text) filter (where atttypid = 'timestamptz'::regtype and attgenerated = '')
@@ -226,7 +227,8 @@ class Lane:
     def pass_time(self, keys: list[str], runs: list[str], minutes: int) -> None:
         """The one way to move time: all times in the rows of these jobs go back. So other lanes keep their own clocks.
 
-        It knows no table or column, but for the time at which a run was retried, which the fleet compares with those of its jobs.
+        It knows no table or column, but for the list of jobs by age, and for the time at which a run was retried, which the
+        fleet compares with those of its jobs.
         """
         shift = "{0} = {0} - make_interval(mins => %(minutes)s)"
         while True:
@@ -238,6 +240,7 @@ class Lane:
                         statement = sql.SQL("update gaia.{} set {} where subsystem = %(name)s and key = any (%(keys)s)")
                         values = {"minutes": minutes, "name": self.name, "keys": keys}
                         self.database.execute(statement.format(sql.Identifier(table), changes), values)
+                self.database.execute("select fixture.relist_jobs(%s::text[], %s)", [keys, self.name])
                 changes = sql.SQL(", ").join(
                     sql.SQL(shift).format(sql.Identifier(name)) for name in ("lifted_at", "lift_seen_at")
                 )

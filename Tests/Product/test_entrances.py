@@ -221,6 +221,6 @@ def test_sql_runs_a_payload_that_is_too_large_only_with_its_escapes(rig: Rig) ->
     worker = Worker(Client(rig.servers.url, rig.servers.token), type := f"{rig.subsystem}.a.v1")
     payload = {"z": [1, 'a "b" \\'], "a": "\u0436" * 200_000}
     rig.sql("select gaia.enqueue_json(%s)", json.dumps({"type": type, "key": "k", "payload": payload}, indent=1))
-    normalised = "select state from gaia.job where subsystem = %s and payload_hash is not null"
+    normalised = "select state from gaia.job where subsystem = %s and is_normalised"
     assert until(lambda: rig.sql(normalised, rig.subsystem)) != [("discarded",)]
     assert list(worker.claim()["payload"].items()) == list(payload.items())

@@ -97,12 +97,7 @@ def test_another_subject_or_header_is_a_conflict_at_every_entrance(rig: Rig, adm
 @pytest.mark.parametrize("is_pulled", [False, True])
 def test_a_message_for_another_tenant_does_not_claim_the_stored_job(rig: Rig, admin: Client, is_pulled: bool) -> None:
     type = f"{rig.subsystem}.a.v1" if is_pulled else NOOP
-    rig.fixture(
-        "add_job(%s, 'queued', type => %s, subsystem => %s, payload_hash => sha256('{}'))",
-        rig.subsystem,
-        type,
-        type.split(".")[0],
-    )
+    rig.fixture("add_job(%s, 'queued', type => %s, subsystem => %s)", rig.subsystem, type, type.split(".")[0])
     if not is_pulled:
         swift_worker(rig)
     assert by_amqp(rig, job(type, rig.subsystem, headers={"tenant": "evil"})) == "conflict"

@@ -153,9 +153,8 @@ def test_a_leader_without_a_setting_uses_that_of_the_fleet(own: Rig, file: Path 
     stop(start(own, "dispatcher", GAIA_RETENTION_SUCCEEDED_HOURS="8760"))
     stop(own.servers.dispatcher)
     for key, age in ("kept", "30 days"), ("old", "400 days"):
-        own.fixture(
-            f"add_job('{key}', 'succeeded', 'gaia', '{NOOP}', finished_at => now() - interval '{age}', kept_from => '2001-01-01')"
-        )
+        times = f"created_at => '2001-01-01', finished_at => now() - interval '{age}'"
+        own.fixture(f"add_job('{key}', 'succeeded', 'gaia', '{NOOP}', {times})")
     start(own, "dispatcher", **{"GAIA_CONFIG": str(file)} if file else {})
     until(lambda: "old" not in states(own))
     assert states(own) == {"kept": "succeeded"}

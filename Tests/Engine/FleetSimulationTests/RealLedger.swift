@@ -47,7 +47,7 @@ struct RealLedger: Sendable {
             delete from gaia.job; delete from gaia.worker; delete from gaia.scheduled_job; delete from gaia.waiter;
             delete from gaia.cancellation; delete from gaia.leader; delete from gaia.lock; delete from gaia.lock_waiter;
             delete from gaia.discarded_job; delete from gaia.backlog; delete from gaia.lane; delete from gaia.backlog_clock;
-            delete from gaia.dependency; delete from gaia.wake;
+            delete from gaia.dependency; delete from gaia.wake; delete from gaia.job_batch;
             update gaia.subsystem set mode = 'fifo' where name = '\(Self.subsystem)';
             alter sequence gaia.worker_id_seq restart;
             alter sequence gaia.lock_number restart;
@@ -101,7 +101,7 @@ struct RealLedger: Sendable {
                 written.append(
                     Completion(
                         identity: job, owner: try await store.lastOwner(of: job), token: completion.token, attempt: 1,
-                        settlement: completion.settlement, hasSteps: false))
+                        settlement: completion.settlement, hasSteps: false, place: try await store.place(of: job)))
             }
             return try await store.complete(written, worker: "w").map(\.words).joined(separator: ", ")
         case .answered(let key, let replyTo):
@@ -291,9 +291,9 @@ struct RealLedger: Sendable {
         try await pool.script(
             """
             update gaia.worker set lease_until = lease_until \(by), gone_at = gone_at \(by);
-            update gaia.job set not_before = not_before \(by),
-                created_at = created_at \(by), due_at = due_at \(by), finished_at = finished_at \(by),
+            update gaia.job set not_before = not_before \(by), due_at = due_at \(by), finished_at = finished_at \(by),
                 claimed_at = claimed_at \(by), aged_from = aged_from \(by);
+            select fixture.age('job created', '\(span) milliseconds');
             update gaia.backlog set not_before = not_before \(by), taken_at = taken_at \(by);
             update gaia.scheduled_job set due_at = due_at \(by);
             update gaia.lock_waiter set until = until \(by);
@@ -323,7 +323,7 @@ struct RealLedger: Sendable {
                     || '%s repeatable %s errors %s claimed %s sealed %s ended %s aged %s', \(key), state, case when type like '%other%' then 1 else 0 end,
                     (payload::jsonb ->> 'n')::numeric::int, attempt, attempts_max, token, \(owner), coalesce(reply_to, '-'),
                     \(time("not_before")), crashes, \(words("alone")), \(words("repeatable")), jsonb_array_length(errors),
-                    \(words("claimed_at is not null")), \(words("payload_hash is not null")),
+                    \(words("claimed_at is not null")), \(words("is_normalised")),
                     \(words("finished_at is not null")), \(time("aged_from")))
                 from gaia.job
                 union all
@@ -345,6 +345,8 @@ struct RealLedger: Sendable {
                 union all
                 select format('place %s number %s of %s request %s until %s', name, number, \(owner), request,
                     \(time("until"))) from gaia.lock_waiter
+                union all
+                select text from fixture.flaw
                 """)
         return try await pool.execute(statement, [.textArray(Self.names)]).map { try $0.get(0, as: String.self) }
             .sorted()

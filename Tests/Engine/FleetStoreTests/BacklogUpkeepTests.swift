@@ -164,7 +164,7 @@ struct BacklogUpkeepTests {
             try await leader.enqueue("refused", "next")
             try await leader.ledger.pool.script(
                 """
-                select fixture.set_payload_hash('', '{refused}'), fixture.end_jobs('discarded', '{refused}');
+                select fixture.mark_normalised('{refused}'), fixture.end_jobs('discarded', '{refused}');
                 select gaia.settle('test', '{refused}', null, true)
                 """)
             #expect(try await leader.rows == ["refused blocked", "next new"])
@@ -183,7 +183,7 @@ struct BacklogUpkeepTests {
             try await pool.script(expire)
             #expect(try await leader.texts("select key from gaia.discarded_job order by key") == ["late", "old"])
             try await pool.script("select gaia.settle('test', '{late,old}', null, true)")
-            #expect(try await leader.texts("select key from gaia.job where replaced_by is not null") == [])
+            #expect(try await leader.texts("select key from fixture.job where replaced_by is not null") == [])
             try await leader.enqueue("new", options: options)
             try await leader.stage()
             #expect(try await leader.rows == ["first ready", "late behind", "new behind"])
@@ -225,8 +225,8 @@ struct BacklogUpkeepTests {
                 // Stops the sweep after it has read the job.
                 try await ledger.pool.script(
                     """
-                    create or replace function gaia.backlog_priority(j gaia.job) returns smallint
-                    language plpgsql stable as 'begin perform pg_advisory_xact_lock(7); return j.priority; end'
+                    create or replace function gaia.backlog_priority(job gaia.job, own_priority smallint) returns smallint
+                    language plpgsql stable as 'begin perform pg_advisory_xact_lock(7); return own_priority; end'
                     """)
                 try await ledger.pool.overlap("select pg_advisory_xact_lock(7)") {
                     try await ledger.pool.script(sweep)
@@ -354,7 +354,7 @@ struct BacklogUpkeepTests {
             let (_, delivery) = try await leader.start("running", by: leader.ledger.worker())
             #expect(try await leader.store.beginErasure(of: "zoe", patience: .zero) == 0)
             #expect(try await leader.store.eraseJobs(of: "zoe", patience: .zero) == (3, 0))
-            for table in ["job", "backlog", "lane", "subject_weight", "limit_rule", "limit_bucket"] {
+            for table in ["job", "job_order", "backlog", "lane", "subject_weight", "limit_rule", "limit_bucket"] {
                 #expect(try await leader.texts("select t::text from gaia.\(table) t where t::text like '%zoe%'") == [])
             }
             #expect(try await leader.rows == ["running taken", "other behind"])

@@ -91,7 +91,7 @@ struct BranchLedgerTests {
             }
             try await f.steps("k", "go withdrawn, late succeeded, answer succeeded")
             try await f.answer(
-                "select gaia.step_document(step, job) -> 'output' from gaia.job, gaia.step where name = 'answer'",
+                "select gaia.step_document(step, job_steps) -> 'output' from gaia.job_steps, gaia.step where name = 'answer'",
                 #"{"branch":1}"#)
             try await f.write("k", "signal", "go", "withdrawn", "go")
             try await f.write("k", "signal", "later", "succeeded", "go")

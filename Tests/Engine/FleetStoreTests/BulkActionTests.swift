@@ -134,7 +134,7 @@ struct BulkActionTests {
             try await ledger.end("state = 'queued'", as: "succeeded")
             try await ledger.lead()
             let queued = """
-                select key || payload || steps from gaia.scheduled_job join gaia.job j using (subsystem, key)
+                select key || payload || steps from gaia.scheduled_job join fixture.job j using (subsystem, key)
                 where state = 'queued' order by scheduled_job.due_at, key
                 """
             #expect(try await ledger.lines(queued) == ["k-2", "k-1"].map { $0 + #"{"c":1.50,"a":[2]}1"# })
@@ -188,7 +188,8 @@ struct BulkActionTests {
             try await ledger.pool.script("select fixture.mark_cleanup('{acme-2}')")
             let id = try await ledger.pool.withConnection { application in
                 try await application.script(
-                    "begin; select gaia.enqueue_known('test.do.v1', '{}', 'late', subject => 'acme')")
+                    "begin; select gaia.enqueue_known('test.do.v1', '{}', 'late', options => '{\"subject\": \"acme\"}')"
+                )
                 let id = try await ledger.count(.cancel, JobFilter(subject: "acme"))
                 try await application.script("commit")
                 return id
@@ -401,7 +402,8 @@ extension Ledger {
     fileprivate func add(_ count: Int, to subject: String) async throws {
         try await pool.script(
             """
-            select gaia.enqueue_known('test.do.v1', '{}', '\(subject)-' || n, subject => '\(subject)') from generate_series(1, \(count)) n
+            select gaia.enqueue_known('test.do.v1', '{}', '\(subject)-' || n, options => '{"subject": "\(subject)"}')
+            from generate_series(1, \(count)) n
             """)
     }
 

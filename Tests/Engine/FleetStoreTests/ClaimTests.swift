@@ -85,7 +85,7 @@ struct ClaimTests {
             try await ledger.pool.script(
                 """
                 select gaia.enqueue('test.do.v1', '{}', 'k', run => 'r');
-                select fixture.set_payload_hash(sha256('{}'));
+                select fixture.mark_normalised();
                 select gaia.cancel_run('r')
                 """)
             let worker = try await ledger.worker()
@@ -367,7 +367,7 @@ struct ClaimTests {
                     let owned = try #require(answer.ownership)
                     return Completion(
                         identity: Ledger.identity(key), owner: worker, token: owned.token, attempt: owned.attempt,
-                        settlement: .succeed(output: "{}"))
+                        settlement: .succeed(output: "{}"), place: owned.place)
                 }
                 _ = try await ledger.store.complete(completions, worker: "w")
             }

@@ -29,7 +29,7 @@ struct CleanupTests {
             #expect(try await ledger.woken("tidy") == ["waiting"])
             try await ledger.run("b", to: Self.success)
             #expect(try await ledger.woken("tidy") == ["scheduled"])
-            #expect(try await ledger.lines("select key from gaia.job where is_cleanup") == ["tidy"])
+            #expect(try await ledger.lines("select key from fixture.job where is_cleanup") == ["tidy"])
 
             let context = ledger.context("tidy", try await ledger.own("tidy", by: ledger.worker()))
             let failures = try await context.upstreamFailures()
@@ -221,6 +221,8 @@ struct CleanupTests {
     func obstacles() async throws {
         try await Ledger.with { ledger in
             for key in ["bad", "locked", "good"] { try await ledger.send(key, after: ["test/a"]) }
+            // The leader begins to watch the upstream job, so that its end wakes all three at once.
+            #expect(try await ledger.woken("good") == ["waiting"])
             try await ledger.run("a", to: Self.success)
             try await ledger.pool.script("alter table gaia.scheduled_job add constraint no_bad check (key <> 'bad')")
             let term = try await ledger.store.beginTerm(name: "d")

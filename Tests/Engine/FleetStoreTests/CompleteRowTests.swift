@@ -58,13 +58,13 @@ struct CompleteRowTests {
         }
     }
 
-    @Test("A job whose payload was changed by hand is reported as unreadable and not claimed again and again")
+    @Test("A job with the hash of another payload is reported as unreadable and not claimed again and again")
     func changedByHand() async throws {
         try await Ledger.with { ledger in
             let worker = try await ledger.worker()
             let owned = try await ledger.own("k", by: worker)
             _ = try await ledger.complete("k", owned, .handBack)
-            try await ledger.pool.script(#"update gaia.job set payload = '{"n":5}'"#)
+            try await ledger.pool.script(#"select fixture.set_payload('{"n":5}')"#)
             #expect(try await ledger.claim(Ledger.request("k", payload: #"{"n":5}"#), by: worker).word == "unreadable")
         }
     }
@@ -104,7 +104,8 @@ struct CompleteRowTests {
             try await ledger.pool.script("update gaia.cron set next_at = now(), zone = 'Mars/Base'")
             let unknownZone = await #expect(throws: InvalidSchedule.self) { try await store.dueTicks(atMost: 9) }
             #expect(unknownZone?.name == "n")
-            try await ledger.pool.script("update gaia.cron set zone = 'UTC', reply_to = repeat('r', 300)")
+            try await ledger.pool.script(
+                "update gaia.cron set zone = 'UTC', options = jsonb_build_object('reply_to', repeat('r', 300))")
             let tick = try #require(try await store.dueTicks(atMost: 9).first)
             let longReply = await #expect(throws: InvalidSchedule.self) { try await store.handle(tick, term: term) }
             #expect(longReply?.name == "n")

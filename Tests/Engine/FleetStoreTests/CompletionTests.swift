@@ -63,7 +63,7 @@ struct CompletionTests {
                         identity: Ledger.identity("k\(number)"), owner: worker,
                         token: owned.token + (number % 3 == 0 ? 5 : 0),
                         attempt: 1,
-                        settlement: .succeed(output: "\(number)")))
+                        settlement: .succeed(output: "\(number)"), place: owned.place))
             }
             let answers = try await ledger.store.complete(completions.reversed(), worker: "w")
             #expect(answers.reversed().map { $0 == .fenced } == (0..<20).map { $0 % 3 == 0 })
@@ -176,6 +176,7 @@ struct CompletionTests {
             let keys = (0..<200).map { "key-\($0)" }
             let claims = try await ledger.store.claim(keys.map { Ledger.request($0) }, by: owner)
             let tokens = Dictionary(uniqueKeysWithValues: zip(keys, claims.map { $0.ownership?.token ?? -1 }))
+            let places = Dictionary(uniqueKeysWithValues: zip(keys, claims.map { $0.ownership?.place ?? "" }))
             let steady = RetryLoop(initial: .milliseconds(1), cap: .milliseconds(20), limit: testTimeout)
             struct Side: Sendable {
                 var answered: Set<String> = []
@@ -207,7 +208,7 @@ struct CompletionTests {
                         let completions = end.map {
                             Completion(
                                 identity: Ledger.identity($0), owner: owner, token: tokens[$0] ?? -1, attempt: 1,
-                                settlement: .succeed(output: "1"))
+                                settlement: .succeed(output: "1"), place: places[$0])
                         }
                         var side = Side()
                         for (key, answer) in zip(

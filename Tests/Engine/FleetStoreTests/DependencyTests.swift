@@ -287,7 +287,7 @@ struct DependencyTests {
                 """
                 select concat_ws(' ', j.key, j.deadline, j.deadline_at, j.not_before > a.finished_at,
                     j.not_before = j.created_at + interval '5 hours', s.due_at = j.not_before)
-                from gaia.job j join gaia.scheduled_job s using (key), gaia.job a where a.key = 'a' order by 1
+                from fixture.job j join gaia.scheduled_job s using (key), gaia.job a where a.key = 'a' order by 1
                 """)
             #expect(times == ["later 01:00:00 t t t", "now 01:00:00 t f t"])
         }

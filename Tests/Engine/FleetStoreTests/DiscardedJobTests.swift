@@ -32,8 +32,8 @@ struct DiscardedJobTests {
             try await ledger.pool.script(
                 """
                 select fixture.add_cancellation('k', 'stop');
-                update gaia.job set created_at = now() - interval '30 days',
-                    deadline = '1 day', deadline_at = now() - interval '29 days', retried_at = null;
+                select fixture.age('job created', '30 days'), fixture.set_time('job deadline', now() - interval '29 days');
+                update gaia.job_deadline set deadline = '1 day';
                 """)
             #expect(try await ledger.store.retry(Ledger.identity("k")) == "retried")
             #expect(try await ledger.store.discardedGroups().isEmpty)

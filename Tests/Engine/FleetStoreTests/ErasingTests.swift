@@ -171,12 +171,13 @@ struct ErasingTests {
                 """
                 select gaia.record_step('test/parent', \(parent.token), 's');
                 select fixture.turn_steps_into_calls('called', '"secret"');
-                update gaia.job set replaced_by = 'ran', people = array[hashtextextended('zoe', 0)]
-                where key = 'called'
+                select fixture.provide_rows('gaia.job_order', '{called}');
+                update gaia.job_order set replaced_by = 'ran';
+                insert into gaia.job_people (subsystem, key, people) values ('test', 'called', array[hashtextextended('zoe', 0)])
                 """)
             _ = try await Self.erase("zoe", ledger)
             let left =
-                "select key from gaia.job j where j::text ~ 'secret' union all select key from gaia.step where output ~ 'secret'"
+                "select key from fixture.job j where j::text ~ 'secret' union all select key from gaia.step where output ~ 'secret'"
             #expect(try await ledger.lines(left) == [])
         }
     }

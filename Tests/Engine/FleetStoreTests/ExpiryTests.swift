@@ -7,7 +7,7 @@ import Testing
 struct ExpiryTests {
     private static let hour: Duration = .seconds(3_600)
     private static let pass =
-        "select fixture.expire('job expiry', array(select key from gaia.job where expires_at is not null))"
+        "select fixture.expire('job expiry', array(select key from fixture.job where expires_at is not null))"
 
     private static func job(_ key: String) -> Job {
         var job = Ledger.request(key).job
@@ -38,7 +38,7 @@ struct ExpiryTests {
                 select gaia.cron_run('n', '1', true);
                 select gaia.enqueue('test.do.v1', '{}', 'sql', expires_at => now() + interval '1 hour');
                 select gaia.enqueue('test.do.v1', '{}', 'parent');
-                select fixture.set_payload_hash(sha256('{}'), '{parent}');
+                select fixture.mark_normalised('{parent}');
                 """)
             let parent = try #require(
                 try await ledger.claim(Ledger.request("parent", payload: "{}"), by: worker).ownership)

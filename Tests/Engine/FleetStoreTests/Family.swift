@@ -39,7 +39,7 @@ struct Family: Sendable {
     /// Claims a job, which must be able to start.
     func start(_ key: String) async throws {
         let payload = try #require(try await ledger.lines("select payload from gaia.job where key = '\(key)'").first)
-        try await ledger.pool.script("select fixture.set_payload_hash(gaia.text_hash('\(payload)'), array['\(key)'])")
+        try await ledger.pool.script("select fixture.mark_normalised(array['\(key)'])")
         var job = Ledger.request(key, payload: payload).job
         job.subject = try await ledger.lines("select subject from gaia.job where key = '\(key)' and subject <> ''")
             .first
@@ -59,7 +59,8 @@ struct Family: Sendable {
         let tokens = try await ledger.lines("select token::text from gaia.job where key = '\(key)'")
         let token = try #require(tokens.first.flatMap { Int64($0) })
         let completion = Completion(
-            identity: Ledger.identity(key), owner: owner, token: token, attempt: 1, settlement: settlement)
+            identity: Ledger.identity(key), owner: owner, token: token, attempt: 1, settlement: settlement,
+            place: try await ledger.store.place(of: Ledger.identity(key)))
         let answers = try await ledger.store.complete([completion], worker: "w")
         try #require(answers.first != .fenced)
         try await sql("select")
@@ -119,7 +120,7 @@ struct Family: Sendable {
     func bulkCancel(run: String) async throws {
         let id = try await ledger.store.addBulkAction(.cancel, on: JobFilter(run: run), by: "ada", within: .zero)
         try await ledger.pool.script(
-            "select gaia.bulk_count('\(id)', '', null, array_agg(subsystem), array_agg(key)) from gaia.job where run = '\(run)'"
+            "select gaia.bulk_count('\(id)', '', null, array_agg(subsystem), array_agg(key)) from fixture.job where run = '\(run)'"
         )
         #expect(try await ledger.store.startBulkAction(id, by: "ada"))
         while try await ledger.store.advanceBulkActions(term: term).hasMore {}

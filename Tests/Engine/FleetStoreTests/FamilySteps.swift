@@ -99,7 +99,7 @@ extension Family {
         let query = """
             select concat_ws(' ', case when state = 'queued' or not_before <= now() then 'due' else state end, 'to ' || ends_as,
                 case when finished_at is not null and state <> 'succeeded' then errors -> -1 ->> 'code' end)
-            from gaia.job where key = '\(key)'
+            from fixture.job where key = '\(key)'
             """
         try await expect(query, is: [text], sourceLocation: sourceLocation)
     }
@@ -107,9 +107,9 @@ extension Family {
     /// Compares the steps of a job as "NAME STATE". A `!` marks a guarded step, and a `?` one that is in doubt.
     func steps(_ key: String, _ text: String, sourceLocation: SourceLocation = #_sourceLocation) async throws {
         let query = """
-            select coalesce(string_agg(concat(step.name, ' ', step.state, case when gaia.is_guarded(step, job) then '!' end,
+            select coalesce(string_agg(concat(step.name, ' ', step.state, case when gaia.is_guarded(step, summary) then '!' end,
                 case when step.is_in_doubt then '?' end), ', ' order by step.number), '')
-            from gaia.job, gaia.steps_of(job.subsystem, job.key) step where job.key = '\(key)'
+            from gaia.job_steps_of('test', '\(key)') summary, gaia.steps_of('test', '\(key)') step
             """
         try await expect(query, is: [text], sourceLocation: sourceLocation)
     }
@@ -118,7 +118,7 @@ extension Family {
     func revised(_ key: String, _ names: String, sourceLocation: SourceLocation = #_sourceLocation) async throws {
         let query = """
             select coalesce(string_agg(case name when '' then 'job' else name end, ' ' order by name collate "C"), '')
-            from gaia.job, jsonb_object_keys(revisions) name where key = '\(key)'
+            from fixture.job, jsonb_object_keys(revisions) name where key = '\(key)'
             """
         try await expect(query, is: [names], sourceLocation: sourceLocation)
     }

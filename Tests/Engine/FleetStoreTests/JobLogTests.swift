@@ -87,8 +87,7 @@ struct JobLogTests {
             let term = try await ledger.store.beginTerm(name: "d")
             try await ledger.pool.script(
                 """
-                select fixture.add_job(n::text, 'succeeded', payload_hash => 'x', output => 'null',
-                    finished_at => ended, kept_from => ended)
+                select fixture.add_job(n::text, 'succeeded', output => 'null', created_at => ended, finished_at => ended)
                 from generate_series(1, 300) n, (select now() - interval '30 days') job (ended);
                 select fixture.add_log_line(key, 9000, 'last') from gaia.job
                 """)

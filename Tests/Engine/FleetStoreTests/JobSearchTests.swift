@@ -44,7 +44,7 @@ struct JobSearchTests {
                         matching: filter, oldestFirst: oldestFirst, after: cursor, atMost: 700, within: .zero)
                     (found, cursor) = (found + page.jobs, page.next)
                 } while cursor != nil
-                let sql = "select key from gaia.job where \(condition)"
+                let sql = "select key from fixture.job where \(condition)"
                 let rows = try await ledger.pool.execute(PostgresStatement(name: "test-\(sql.hashValue)", sql: sql))
                 let expected = try rows.map { try $0.get(0, as: String.self) }
                 #expect(found.map(\.identity.key).sorted() == expected.sorted(), "\(filter)")

@@ -153,7 +153,7 @@ struct LockOrderTests {
             let requests = some(&random).map { Ledger.request($0, replyTo: random.pick([nil, "r1", "r2"])) }
             let answers = try await store.claim(requests, by: owner)
             let owned = zip(requests, answers).compactMap { request, answer in
-                answer.ownership.map { (identity: request.job.identity, token: $0.token) }
+                answer.ownership.map { (identity: request.job.identity, token: $0.token, place: $0.place) }
             }.shuffled(using: &random)
             if let first = owned.first { _ = try await store.runAlone(first.identity, token: first.token) }
             try await store.note(owned.map { ($0.identity, $0.token, JobProgress(0.5, nil)) })
@@ -161,21 +161,22 @@ struct LockOrderTests {
                 .record(output: "1", took: .zero), .sleep(.zero), .signal("go", within: .milliseconds(1)),
             ]
             try await withThrowingDiscardingTaskGroup { group in
-                for (identity, token) in owned {
+                for (identity, token, _) in owned {
                     let write = random.pick(writes)
                     group.addTask {
                         _ = try await steps.write(write, step: "s\(token)", of: ClaimID(identity, token: token))
                     }
                 }
             }
-            let completions = owned.map { identity, token in
+            let completions = owned.map { identity, token, place in
                 let settlement: Settlement = random.pick([
                     .succeed(output: "1"), .handBack, .snooze(delay: .zero), .suspend,
                     .retry(JobFailure(.transient, code: "t", message: ""), delay: .zero, spendsAttempt: false),
                     .discard(JobFailure(.permanent, code: "t", message: "")),
                     .markIndeterminate(JobFailure(.unsafe, code: "t", message: "")),
                 ])
-                return Completion(identity: identity, owner: owner, token: token, attempt: 1, settlement: settlement)
+                return Completion(
+                    identity: identity, owner: owner, token: token, attempt: 1, settlement: settlement, place: place)
             }
             let waiters = try await store.complete(completions, worker: "w").flatMap { answer -> [Waiter] in
                 if case .settled(_, _, let waiters) = answer { waiters } else { [] }

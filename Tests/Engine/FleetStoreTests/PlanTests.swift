@@ -90,8 +90,8 @@ struct PlanTests {
                 func add(_ count: Int, _ state: String, endedDaysAgo days: String) async throws {
                     try await pool.script(
                         """
-                        select fixture.add_job(gen_random_uuid()::text, '\(state)', payload_hash => sha256('{}'),
-                            created_at => created, kept_from => created, finished_at => now() - \(days) * interval '1 day')
+                        select fixture.add_job(gen_random_uuid()::text, '\(state)',
+                            created_at => created, finished_at => now() - \(days) * interval '1 day')
                         from generate_series(1, \(count)), (select now() - interval '9 days') job (created)
                         """)
                 }
@@ -101,10 +101,12 @@ struct PlanTests {
                 try await add(600, "queued", endedDaysAgo: "null::int")
                 #expect(try await store.retainAll(term: term) == 0)
                 try await add(5, "succeeded", endedDaysAgo: "8")
-                let before = try await rowsRead(pool)["job", default: 0]
+                let before = try await rowsRead(pool)
                 let range = try #require(try await store.retentionRanges().first)
                 #expect(try await store.retain(range, Retention(), term: term).deleted == 5)
-                #expect(try await rowsRead(pool)["job", default: 0] - before <= Self.rowsMax)
+                for (table, rows) in try await rowsRead(pool) {
+                    #expect(rows - before[table, default: 0] <= Self.rowsMax, "too many rows of \(table) were read")
+                }
             }
         }
     }
@@ -150,7 +152,10 @@ struct PlanTests {
                 name: "read",
                 sql: """
                     select relname::text, coalesce(seq_tup_read, 0) + coalesce(idx_tup_fetch, 0)
-                    from pg_stat_user_tables where relname in ('job', 'scheduled_job', 'cancellation', 'backlog', 'lane')
+                    from pg_stat_user_tables
+                    where relname in (
+                        'job', 'job_batch', 'job_deadline', 'job_family', 'job_order', 'job_people', 'job_revision', 'job_steps',
+                        'kept_job', 'noted_key', 'scheduled_job', 'cancellation', 'backlog', 'lane')
                     """))
         return try Dictionary(
             uniqueKeysWithValues: rows.map { (try $0.get(0, as: String.self), try $0.get(1, as: Int64.self)) })

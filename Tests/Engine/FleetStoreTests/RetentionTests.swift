@@ -56,7 +56,7 @@ struct RetentionTests {
                 """
             try await ledger.pool.script("select fixture.set_run('r'); \(age) where key = 'a'")
             #expect(try await ledger.store.retainAll(short, term: term) == 0)
-            #expect(try await ledger.lines("select key from gaia.job where outlived") == ["a"])
+            #expect(try await ledger.lines("select key from fixture.job where outlived") == ["a"])
             #expect(try await ledger.lines("select action from gaia.retry_plan('test', 'a')") == ["run"])
 
             // An answer that is not sent yet keeps one job a little longer.
@@ -213,7 +213,8 @@ struct RetentionTests {
                 select gaia.enqueue_after('["test/upstream"]', 'test.do.v1', '{}', 'next', run => 'r');
                 select gaia.cancel_run('r'), gaia.record_step('test/parent', \(parent.token), 's');
                 select fixture.turn_steps_into_calls('called', '1'), fixture.set_subject('mina', '{called}');
-                update gaia.job set parent_subsystem = 'test', parent_key = 'parent',
+                select fixture.provide_rows('gaia.job_family', '{child}');
+                update gaia.job_family set parent_subsystem = 'test', parent_key = 'parent',
                     parent_created_at = (select created_at from gaia.job where key = 'parent') where key = 'child';
                 -- A client can give itself any name, and that does not make its job a child.
                 update gaia.job set producer = 'test/parent' where key = 'alone'
@@ -286,7 +287,7 @@ struct RetentionTests {
 
             #expect(try await ledger.store.beginErasure(of: "mina", patience: .zero) == 0)
             #expect(try await ledger.store.eraseJobs(of: "mina", patience: .zero).erased == 1)
-            #expect(try await ledger.lines("select key from gaia.job j where j::text ~ '\\mmina'").isEmpty)
+            #expect(try await ledger.lines("select key from fixture.job j where j::text ~ '\\mmina'").isEmpty)
             #expect(try await ledger.claim(request, by: worker).result?.isOutputRemoved == true)
         }
     }

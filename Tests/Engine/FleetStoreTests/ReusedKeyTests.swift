@@ -104,7 +104,7 @@ struct ReusedKeyTests {
             #expect(seen[0] == nil)
             try await f.send("p")
             try await f.answer(
-                "select gaia.revision_suffix(revisions, 'charge') <> '' and gaia.revision_suffix(revisions, '') = '' from gaia.job",
+                "select gaia.revision_suffix(revisions, 'charge') <> '' and gaia.revision_suffix(revisions, '') = '' from fixture.job",
                 "true")
 
             #expect(try await claim("plain") == nil)

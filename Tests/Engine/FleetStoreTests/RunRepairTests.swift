@@ -195,7 +195,7 @@ struct RunRepairTests {
             let id = try await f.ledger.store.addTakeBack(of: cancel, by: "ada", within: testTimeout)
             #expect(try await f.ledger.store.startBulkAction(id, by: "ada"))
             try await f.ledger.advanceAll()
-            try await f.expect("select key from gaia.job where ends_as is not null", is: ["k"])
+            try await f.expect("select key from fixture.job where ends_as is not null", is: ["k"])
             try await f.undo("k", "charge")
             try await f.ledger.advanceAll()
             #expect(try await f.ledger.store.bulkAction(id)?.examples == ["undone": ["test/k"]])

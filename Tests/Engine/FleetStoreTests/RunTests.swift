@@ -12,7 +12,7 @@ extension Ledger {
     /// Enqueues a job of the run `r` by SQL.
     fileprivate func add(_ key: String, after: String = "[]", _ more: String = "") async throws {
         try await pool.script("select gaia.enqueue_after('\(after)', 'test.do.v1', '{}', '\(key)', run => 'r'\(more))")
-        try await pool.script("select fixture.set_payload_hash(sha256('{}'), array['\(key)'])")
+        try await pool.script("select fixture.mark_normalised(array['\(key)'])")
     }
 
     fileprivate func states() async throws -> [String: String] {
@@ -115,7 +115,7 @@ struct RunTests {
                     {"type": "test.do.v1", "key": "c", "payload": {}, "run": "own"}]', '[]', null, null, false)
                 """)
             let jobs = try await ledger.texts(
-                "select key || ' ' || run || ' ' || is_cleanup from gaia.job order by key")
+                "select key || ' ' || run || ' ' || is_cleanup from fixture.job order by key")
             #expect(jobs == ["a r true", "b r true", "c own false"])
             #expect(try await ledger.store.run(named: "r")?.jobs.map(\.parent) == [nil, Ledger.identity("a")])
         }
@@ -336,7 +336,7 @@ struct RunTests {
             #expect(try await ledger.summary().counts == ["awaiting-call": 1, "scheduled": 1, "queued": 2])
             try await ledger.pool.script(
                 """
-                select fixture.set_payload_hash(sha256('{}'), '{child,first}'), fixture.end_jobs('indeterminate', '{child,first}');
+                select fixture.mark_normalised('{child,first}'), fixture.end_jobs('indeterminate', '{child,first}');
                 select gaia.settle('test', '{first}', array[null::timestamptz], true)
                 """)
             #expect(try await ledger.summary().counts == ["blocked": 2, "indeterminate": 2])
@@ -386,7 +386,7 @@ struct RunTests {
             // The run r began first, and its later jobs hide the others.
             try await ledger.pool.script(
                 """
-                select fixture.add_job('k' || n, 'succeeded', payload_hash => sha256('{}'), created_at => now() + n * interval '1 ms',
+                select fixture.add_job('k' || n, 'succeeded', created_at => now() + n * interval '1 ms',
                     run => case when n between 2 and 6 then 'n/' || n else 'r' end)
                 from generate_series(1, 2500) n
                 """)

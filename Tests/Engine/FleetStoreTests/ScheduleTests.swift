@@ -265,7 +265,7 @@ struct SQLEnqueueTests {
             let record = try await ledger.record("k")
             #expect((record.state, record.attemptsMax) == ("scheduled", 3))
             #expect((record.replyTo, record.correlationID, record.subject) == ("r", "c", "s"))
-            #expect(try await ledger.lines("select deadline::text from gaia.job") == ["00:01:00"])
+            #expect(try await ledger.lines("select deadline::text from fixture.job") == ["00:01:00"])
             #expect(record.deadlineAt == nil && record.backoff == "fixed 1s" && record.producer == "sql")
         }
     }

@@ -14,7 +14,7 @@ struct SharedChildTests {
             try await family.call("c", "waiting", key: "g", n: 3)
             try await family.sql("select gaia.cancel_run('one')")
             try await family.expect("a cancelled 1, b waiting 1, c running 2, g ready 3, mail held 1")
-            try await family.expect("select key from gaia.job where run = 'one'", is: ["a"])
+            try await family.expect("select key from fixture.job where run = 'one'", is: ["a"])
             try await family.end("c", "waiting")
             try await family.run("g", "succeeded")
             try await family.run("c", "succeeded")

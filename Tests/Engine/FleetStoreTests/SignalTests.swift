@@ -145,7 +145,7 @@ struct SignalTests {
             try await bench.ledger.pool.script(
                 """
                 select gaia.enqueue('test.do.v1', '{}', 'freed');
-                select fixture.set_payload_hash(sha256('{}')), fixture.end_jobs('discarded');
+                select fixture.mark_normalised(), fixture.end_jobs('discarded');
                 select gaia.enqueue('test.do.v1', '{"other": 1}', 'freed');
                 """)
             #expect(try await bench.secrets() == [])

@@ -28,7 +28,7 @@ struct SpellingTests {
             let completions = zip(keys, owned).map { key, owned in
                 Completion(
                     identity: Ledger.identity(key), owner: worker, token: owned.token, attempt: 1,
-                    settlement: .succeed(output: "\(key.utf8.count)"))
+                    settlement: .succeed(output: "\(key.utf8.count)"), place: owned.place)
             }
             let waiters = try await ledger.store.complete(completions, worker: "w").map { answer in
                 if case .settled(_, _, let waiters) = answer { waiters.count } else { -1 }

@@ -20,7 +20,7 @@ struct StepBoundaryTests {
             try await f.call("c", "waiting", key: "g", n: 3)
             try await f.sql("select gaia.cancel_run('one')")
             try await f.expect(
-                "select key || ' ' || run from gaia.job where is_child order by key", is: ["c two", "g three"])
+                "select key || ' ' || run from fixture.job where is_child order by key", is: ["c two", "g three"])
         }
     }
 
@@ -118,7 +118,7 @@ struct StepBoundaryTests {
             try await f.start("k")
             try await f.write("k", "call", "undo:charge", "waiting", refund)
             try await f.state("refund", "due")
-            try await f.answer("select run from gaia.job where key = 'refund'", "null")
+            try await f.answer("select run from fixture.job where key = 'refund'", "null")
         }
     }
 
@@ -244,7 +244,7 @@ struct StepBoundaryTests {
             try await f.start("c")
             try await f.call("c", "waiting", key: "g", n: 1)
             try await f.sql("select gaia.cancel_run('one')")
-            try await f.expect("select key from gaia.job where run = 'two' order by key", is: ["b", "c"])
+            try await f.expect("select key from fixture.job where run = 'two' order by key", is: ["b", "c"])
             try await f.state("g", "cancelled cancelled")
         }
     }

@@ -53,9 +53,9 @@ struct StepEdgeCaseTests {
             )
             try await f.wait("a", for: "shared")
             try await f.wait("b", for: "shared")
-            try await f.answer("select run from gaia.job where key = 'shared'", "r")
+            try await f.answer("select run from fixture.job where key = 'shared'", "r")
             try await f.answer("select is_complete from gaia.cancel_run('r')", "false")
-            try await f.answer("select run from gaia.job where key = 'shared'", "s")
+            try await f.answer("select run from fixture.job where key = 'shared'", "s")
             try await f.run("shared", "succeeded")
             try await f.state("b", "due")
         }
@@ -113,9 +113,9 @@ struct StepEdgeCaseTests {
             try await f.end("shared", "waiting")
             try await f.run("done", "succeeded")
             try await f.sql("select gaia.cancel_run('r')")
-            try await f.answer("select string_agg(key, ' ' order by key) from gaia.job where run = 'r'", "a done")
+            try await f.answer("select string_agg(key, ' ' order by key) from fixture.job where run = 'r'", "a done")
             try await f.answer(
-                "select string_agg(key, ' ' order by key) from gaia.job where run = 's'", "b open shared")
+                "select string_agg(key, ' ' order by key) from fixture.job where run = 's'", "b open shared")
         }
     }
 

@@ -22,7 +22,7 @@ struct StepFailureTests {
             try await f.fail("k", "upload", "transient", "retrying", #"{"attempts":2}"#)
             try await f.write("k", "record", "upload", "succeeded", "1")
             try await f.steps("k", "upload succeeded")
-            try await f.answer("select step_bytes from gaia.job", "1")
+            try await f.answer("select step_bytes from fixture.job", "1")
         }
     }
 
@@ -37,7 +37,7 @@ struct StepFailureTests {
             try await f.fail("k", "b", "transient", "started", "{}")
             try await f.fail("k", "c", "unsafe", "started")
             try await f.fail("k", "d", "permanent", "failed")
-            try await f.answer("select steps_started from gaia.job", "2")
+            try await f.answer("select steps_started from fixture.job", "2")
         }
     }
 
@@ -54,7 +54,7 @@ struct StepFailureTests {
             try await f.write("k", "start", "b", "running", "2", #"{"undo":"on-cancel","repeatable":true}"#)
             try await f.write("k", "forget", "b", "forgotten", "2")
             try await f.steps("k", "a again?")
-            try await f.answer("select steps || ' ' || steps_started from gaia.job", "1 0")
+            try await f.answer("select steps || ' ' || steps_started from fixture.job", "1 0")
         }
     }
 

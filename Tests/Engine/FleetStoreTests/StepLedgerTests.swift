@@ -29,7 +29,7 @@ struct StepLedgerTests {
             let payload = #"{"n":\#(number)}"#
             try await ledger.pool.script(
                 """
-                update gaia.job set payload = '\(payload)', payload_hash = sha256('\(payload)'), attempts_max = 5
+                update gaia.job set payload = '\(payload)', is_normalised = true, attempts_max = 5
                 where key = '\(key)'
                 """)
             return try await Attempt(Ledger.request(key, payload: payload), in: ledger)
@@ -126,7 +126,9 @@ struct StepLedgerTests {
             }
             try await ledger.pool.script("select fixture.set_step_usage(new_bytes => \(StepLimit.totalBytes))")
             #expect(try await attempt.outputError("more", Self.record("1")).contains("results of a job"))
-            try await ledger.pool.script("update gaia.job set steps = \(StepLimit.steps), repeatable = false")
+            try await ledger.pool.script(
+                "select fixture.set_step_usage(new_steps => \(StepLimit.steps)); update gaia.job set repeatable = false"
+            )
             #expect(try await attempt.refusal("a", .start()).contains("10000 steps"))
             #expect(try await attempt.refusal("a", .sleep(.zero)).contains("not repeatable"))
             #expect(try await attempt.write("begun", Self.record("1")) == .succeeded(output: "1"))
@@ -411,7 +413,7 @@ struct StepLedgerTests {
             try await attempt.write("a", Self.record(#"{"a": 1, "b": 2}"#))
             let answer = try await attempt.write("a", Self.record(#"{"b":2,"a":1}"#))
             #expect(answer == .succeeded(output: #"{"a": 1, "b": 2}"#))
-            #expect(try await ledger.lines("select steps::text from gaia.job") == ["1"])
+            #expect(try await ledger.lines("select steps::text from fixture.job") == ["1"])
         }
     }
 

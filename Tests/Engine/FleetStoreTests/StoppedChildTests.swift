@@ -31,7 +31,9 @@ struct StoppedChildTests {
             try await f.callChild("p", "d")
             try await f.end("p", "waiting")
             try await f.ledger.pool.withConnection { application in
-                try await application.script("begin; select from gaia.job where is_child for no key update")
+                try await application.script(
+                    "begin; select from gaia.job where key in (select key from fixture.job where is_child) for no key update"
+                )
                 try await f.script("select gaia.cancel('test', 'p')")
                 for _ in 1...3 {
                     try await f.expect("select followed::text from gaia.follow_wakes(50)", is: ["0"])
@@ -81,7 +83,7 @@ struct StoppedChildTests {
                     '{"kind":"permanent","code":"no","message":"zoe has moved","step":"mail-zoe"}', null)
                 from gaia.job where key = 'k'
                 """)
-            let traces = "select key from gaia.job where job::text ~ 'zoe'"
+            let traces = "select key from fixture.job where job::text ~ 'zoe'"
             try await f.expect(traces, is: [])
             try await f.end("c", "cancelled")
             try await f.expect(traces, is: [])

@@ -71,14 +71,15 @@ private struct Bench {
         let isFinal = JobState(rawValue: state)?.isFinal == true
         try await ledger.pool.script(
             """
-            update gaia.job set state = '\(state)', payload_hash = 'x', worker = 1, epoch = 1, claimed_at = now(),
-                finished_at = \(isFinal ? "now()" : "null") where \(condition)
+            update gaia.job set state = '\(state)', is_normalised = true, worker = 1, epoch = 1, claimed_at = now(),
+                finished_at = \(isFinal ? "now()" : "null")
+            where key in (select key from fixture.job where \(condition))
             """)
     }
 
     /// Lists the discarded jobs for an operator. Otherwise they count as dropped.
     func listFailures() async throws {
-        try await ledger.pool.script("select gaia.note_failure(job, 'running') from gaia.job")
+        try await ledger.pool.script("select gaia.note_failure(job, 'running', false) from gaia.job")
     }
 
     func record() async throws -> CronRecord { try #require(try await store.schedule(named: "n")) }
@@ -124,7 +125,7 @@ struct SchedulePutTests {
             let jobs = try await bench.texts(
                 """
                 select concat_ws(' ', payload, deadline, attempts_max, backoff, reply_to, correlation_id, subject)
-                from gaia.job
+                from fixture.job
                 """)
             #expect(jobs == Array(repeating: #"{"n":2} 00:01:30 3 fixed 5s r c s"#, count: 2))
         }
@@ -216,7 +217,7 @@ struct TickTests {
         try await Bench.with(Bench.schedule(overlap: .skip)) { bench in
             _ = try await bench.store.cancelRun(bench.run().key, reason: "no")
             try await bench.store.retainRest(Retention(), term: bench.term)
-            try await bench.ledger.pool.script("select gaia.retry_run(run) from gaia.job")
+            try await bench.ledger.pool.script("select gaia.retry_run(run) from fixture.job")
             try await bench.makeDue()
             #expect(try await bench.lead() == [.skipped(.overlap)])
         }
@@ -242,7 +243,7 @@ struct TickTests {
             // A job of the run arrives from the broker later.
             try await bench.ledger.pool.script(
                 """
-                select fixture.add_job('child', 'discarded', payload_hash => 'x', run => '\(first.key)', errors => '[{"code": "broken"}]')
+                select fixture.add_job('child', 'discarded', run => '\(first.key)', errors => '[{"code": "broken"}]')
                 """)
             try await bench.listFailures()
             #expect(try await judged().map { [$0.job?.key, $0.code] } == [["child", "broken"]])
@@ -275,7 +276,7 @@ struct TickTests {
             let last = try await bench.run("last")
             try await bench.ledger.pool.script(
                 """
-                select fixture.add_job('other', 'queued', payload_hash => 'x', run => '\(last.key)')
+                select fixture.add_job('other', 'queued', run => '\(last.key)')
                 """)
             try await bench.set("discarded", where: "run = '\(last.key)'")
             try await bench.listFailures()

@@ -33,7 +33,7 @@ struct TimelineTests {
             func isFenced(_ epoch: WorkerEpoch) async throws -> Bool {
                 let completion = Completion(
                     identity: Ledger.identity("k"), owner: epoch, token: owned.token, attempt: 1,
-                    settlement: .succeed(output: "1"))
+                    settlement: .succeed(output: "1"), place: owned.place)
                 return try await ledger.store.complete([completion], worker: "w") == [.fenced]
             }
             #expect(try await isFenced(other))

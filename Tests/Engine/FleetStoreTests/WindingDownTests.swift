@@ -59,7 +59,7 @@ struct WindingDownTests {
             try await f.write("k", "record", "undo:charge", "succeeded", "null")
             try await f.end("k", "cancelled")
             try await f.state("k", "cancelled cancelled")
-            try await f.answer("select count(ending_since) from gaia.job", "0")
+            try await f.answer("select count(ending_since) from fixture.job", "0")
         }
     }
 
@@ -92,7 +92,7 @@ struct WindingDownTests {
             for key in ["leader", "claim", "worker"] {
                 try await f.state(key, "due to discarded")
                 try await f.start(key)
-                try await f.answer("select deadline_at from gaia.job where key = '\(key)'", "null")
+                try await f.answer("select deadline_at from fixture.job where key = '\(key)'", "null")
                 try await f.write(key, "record", "undo:charge", "succeeded", "null")
                 try await f.end(key, "cancelled")
                 try await f.state(key, "discarded deadline")
@@ -124,7 +124,7 @@ struct WindingDownTests {
             try await f.end("k", "cancelled")
             try await f.start("k")
             try await f.answer(
-                "select gaia.defer_ending('test', 'k', deferred_token, worker, epoch, 'cancelled', '{}', null) from gaia.job",
+                "select gaia.defer_ending('test', 'k', deferred_token, worker, epoch, 'cancelled', '{}', null) from fixture.job",
                 "true")
             try await f.state("k", "running to cancelled")
         }
@@ -254,7 +254,7 @@ struct WindingDownTests {
             try await f.script("select fixture.set_crashes(2, runs_alone => true), fixture.mark_gone()")
             try await f.answer("gaia.rescue('test', '{k}')", "{k}")
             try await f.state("k", "due to discarded")
-            try await f.answer("select ending_error ->> 'code' from gaia.job", "poison")
+            try await f.answer("select ending_error ->> 'code' from fixture.job", "poison")
             try await f.script("select gaia.queue_jobs('{test}', '{k}', true)")
             try await f.answer(
                 "gaia.end_job('test', 'k', 'discarded', gaia.new_error('permanent', 'poison', 'again'))", "false")
@@ -371,7 +371,7 @@ struct WindingDownTests {
             for key in ["k", "next"] {
                 try await f.script(#"select gaia.enqueue('test.do.v1', '{"n":1}', '\#(key)', group_name => 'g')"#)
             }
-            try await f.script("select fixture.set_payload_hash(gaia.text_hash(payload), array[key]) from gaia.job")
+            try await f.script("select fixture.mark_normalised()")
             try await f.answer("gaia.admit('test', '{k,next}')", "{k,next}")
             try await f.answer(Self.pick, "{k}")
             try await f.answer("gaia.claim_taken('test', '{k}')", "{k}")

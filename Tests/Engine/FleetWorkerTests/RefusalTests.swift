@@ -26,7 +26,8 @@ struct RefusalTests {
         try await TestFleet.use(dispatchers: 1, definitions: [Work.definition(recorder)]) { fleet in
             let reply = "reply_to => '\(fleet.mailbox.replyQueue)', correlation_id => "
             // Bypasses the check of known types, as if the worker with this type had stopped.
-            try await enqueue(fleet, "\(job), 'k', \(reply) 'first'", by: "enqueue_known")
+            let options = #"'{"reply_to": "\#(fleet.mailbox.replyQueue)", "correlation_id": "first"}'"#
+            try await enqueue(fleet, "\(job), 'k', options => \(options)", by: "enqueue_known")
             let first = try await fleet.mailbox.reply("first")
             #expect((first.outcome, first.errorCode) == ("discarded", code))
             #expect(try await fleet.mailbox.result(of: "k").outcome == "discarded")

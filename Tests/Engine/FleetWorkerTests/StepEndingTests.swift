@@ -56,10 +56,10 @@ extension TestFleet {
         try await enqueue([job])
     }
 
-    /// Waits until `gaia.job` has a row for this condition.
+    /// Waits until `fixture.job` has a row for this condition.
     fileprivate func awaitJob(where condition: String) async throws {
         let statement = PostgresStatement(
-            name: "test-job-\(condition.hashValue)", sql: "select 1 from gaia.job where \(condition)")
+            name: "test-job-\(condition.hashValue)", sql: "select 1 from fixture.job where \(condition)")
         try await eventually(condition) { try await !self.store.pool.execute(statement).isEmpty }
     }
 

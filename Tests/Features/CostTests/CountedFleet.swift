@@ -261,21 +261,27 @@ struct CountedFleet {
         try await store.settle(pulled: [delivery])
     }
 
-    private func claim(_ request: ClaimRequest) async throws -> ClaimID {
-        let ownership = try #require(try await store.claim([request], by: worker).first?.ownership)
-        return ClaimID(request.job.identity, token: ownership.token)
+    private struct Claim {
+        let identity: JobIdentity
+        let token: Int64
+        let place: String?
     }
 
-    private func write(_ write: StepWrite, _ name: String, _ claim: ClaimID, expecting answer: StepAnswer?) async throws
-    {
-        let written = try await StepStore(store).write(write, step: name, of: claim)
+    private func claim(_ request: ClaimRequest) async throws -> Claim {
+        let ownership = try #require(try await store.claim([request], by: worker).first?.ownership)
+        return Claim(identity: request.job.identity, token: ownership.token, place: ownership.place)
+    }
+
+    private func write(_ write: StepWrite, _ name: String, _ claim: Claim, expecting answer: StepAnswer?) async throws {
+        let id = ClaimID(claim.identity, token: claim.token)
+        let written = try await StepStore(store).write(write, step: name, of: id)
         try #require(answer == nil || written == answer)
     }
 
-    private func end(_ claim: ClaimID, _ settlement: Settlement, hasSteps: Bool = false) async throws {
+    private func end(_ claim: Claim, _ settlement: Settlement, hasSteps: Bool = false) async throws {
         let completion = Completion(
             identity: claim.identity, owner: worker, token: claim.token, attempt: 1, settlement: settlement,
-            hasSteps: hasSteps)
+            hasSteps: hasSteps, place: claim.place)
         try #require(try await store.complete([completion], worker: "w").first != .fenced)
     }
 

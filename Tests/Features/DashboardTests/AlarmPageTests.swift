@@ -69,7 +69,7 @@ struct AlarmPageTests {
             try await store.failInBacklog("g1")
             try await store.pool.script(
                 """
-                select gaia.enqueue_known('\(Work.type.name)', '{"text": "no"}', 'r1', run => 'nightly');
+                select gaia.enqueue_known('\(Work.type.name)', '{"text": "no"}', 'r1', options => '{"run": "nightly"}');
                 select gaia.enqueue_after('["test/r1"]', '\(Work.type.name)', '{"text": "no"}', 'r2', run => 'nightly');
                 select gaia.enqueue_after('["test/r2"]', '\(Work.type.name)', '{"text": "no"}', 'r3', run => 'nightly')
                 """)

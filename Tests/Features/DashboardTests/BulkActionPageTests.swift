@@ -13,7 +13,7 @@ struct BulkActionPageTests {
     private func schedule(_ name: String, _ count: Int, for subject: String, _ store: FleetStore) async throws {
         try await store.pool.script(
             """
-            select gaia.enqueue_known('\(Work.type.name)', '{"text": "a"}', '\(name)-' || n, delay => '1 day', subject => '\(subject)')
+            select gaia.enqueue_known('\(Work.type.name)', '{"text": "a"}', '\(name)-' || n, '1 day', '{"subject": "\(subject)"}')
             from generate_series(1, \(count)) n
             """)
     }

@@ -72,7 +72,7 @@ struct HistoryPlayer {
             select format('%s in attempt %s, crashes %s, errors [%s], steps %s, rows %s', state, attempt, crashes,
                 (select string_agg(e ->> 'code', ' ') from jsonb_array_elements(errors) e), steps,
                 (select count(*) from gaia.backlog))
-            from gaia.job where key = '\(key)'
+            from fixture.job where key = '\(key)'
             """)
         // A scheduled row can outlive its job, and must not count as a message of the next one.
         try await pull.ledger.pool.script("select fixture.lose_scheduled_rows()")

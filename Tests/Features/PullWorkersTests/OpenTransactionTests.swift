@@ -19,7 +19,7 @@ struct OpenTransactionTests {
         select gaia.enqueue('test.do.v1', '{}', k) from unnest(array['good', 'bad']) k;
         select fixture.lose_scheduled_rows(array(select key from gaia.scheduled_job where key !~ '^due'));
         select fixture.age('scheduled row', '1 hour', '{due1}');
-        update gaia.job set payload_hash = sha256('{}'), not_before = null, message_seen_at = now() - interval '1 hour',
+        update gaia.job set is_normalised = true, not_before = null, message_seen_at = now() - interval '1 hour',
             claimed_at = case when key !~ '^free' then now() end,
             state = case when key ~ '^lost' then 'queued' when key ~ '^(failed|free)' then 'discarded'
                 when key ~ '^unsafe' then 'indeterminate' when key = 'bad' then 'cancelled' else 'succeeded' end,

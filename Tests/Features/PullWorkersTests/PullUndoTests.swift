@@ -124,7 +124,7 @@ struct PullUndoTests {
             let timed = try await pull.store.timedClaims(term: pull.term).head()
             let deadline = JobFailure(.permanent, code: "deadline", message: "too late")
             #expect(try await pull.store.expire(timed, with: deadline, term: pull.term).state == .scheduled)
-            let end: String = try await pull.value("select ends_as || ' ' || is_undoing from gaia.job")
+            let end: String = try await pull.value("select ends_as || ' ' || is_undoing from fixture.job")
             #expect(end == "discarded true")
         }
     }

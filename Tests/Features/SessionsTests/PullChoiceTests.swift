@@ -430,8 +430,9 @@ struct PullChoiceTests {
             try await pool.script(
                 """
                 set statement_timeout = 0;
-                insert into gaia.job (subsystem, key, type, state, attempts_max, payload, payload_hash)
-                select 'session', n, 'session.task.v1', 'queued', 3, '{}', '' from generate_series(1, 100000) n;
+                select count(*) from gaia.insert_jobs(array(
+                    select gaia.new_job('session', n::text, 'session.task.v1', '{}', '{"max_attempts": 3}', 'queued', is_attached => true)
+                    from generate_series(1, 100000) n));
                 insert into gaia.ready_task (key, bucket, priority, capabilities, subject, paths, prefixes, since, turn)
                 select n, lpad((n % 10)::text, 32, '0')::uuid, n % 10, case n % 10 when 0 then '{}' else array['gpu'] end,
                     '', '{}', '{}', now(), n

@@ -87,7 +87,7 @@ struct DelayHeaderTests {
             }
             for key in keys { try await eventually("\(key) to be stored") { try await fleet.job(key) != nil } }
             try await fleet.store.pool.script(
-                "select fixture.expire('job expiry', array(select key from gaia.job where expires_at is not null))")
+                "select fixture.expire('job expiry', array(select key from fixture.job where expires_at is not null))")
             for key in keys { #expect(try await fleet.mailbox.reply(key).errorCode == "expired") }
             gate.open()
             let survivors = mode == .fair ? ["gate", "next"] : ["gate"]
