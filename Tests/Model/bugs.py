@@ -13,7 +13,7 @@ SOURCES = Path(__file__).parents[2] / "Sources"
 FILES = [
     *(f"Engine/FleetStore/{name}" for name in ("Waking/*", "Jobs/cancelling", "Jobs/States/*")),
     *(f"Capabilities/{name}/*" for name in ("Steps", "Workflows")),
-    *(f"Operations/FleetOperator/{name}" for name in ("Retry/retry", "Control/decisions")),
+    *(f"Operations/FleetOperator/{name}" for name in ("Retry/retry", "Retry/judging", "Retry/run-retry", "Control/decisions")),
 ]
 """The functions that hold the rules of a job's life."""
 

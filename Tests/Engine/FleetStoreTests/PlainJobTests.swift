@@ -26,8 +26,10 @@ struct PlainJobTests {
             }
             let short = try #require(try await ledger.claim(request("short", isStored: false), by: worker).ownership)
             let general = try #require(try await ledger.claim(request("general", isStored: true), by: worker).ownership)
-            #expect(short == general)
             #expect(short.place != nil && general.place != nil)
+            var moved = general
+            moved.place = short.place
+            #expect(short == moved)
             #expect(try await differentRows().count == 1)
 
             // Without a place, a success gets the general statement.

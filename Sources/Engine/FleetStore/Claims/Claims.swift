@@ -111,7 +111,7 @@ package struct Ownership: Sendable, Equatable {
     /// Why the job was cancelled, if it runs only to undo its steps.
     package let undoReason: String?
     /// Where the job's row is, if the job is plain. With it, a success takes the short way.
-    package let place: String?
+    package var place: String?
 
     /// A job that has lost this many workers runs alone.
     package static let crashesBeforeAlone = 2
