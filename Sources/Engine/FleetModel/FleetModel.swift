@@ -17,5 +17,5 @@ package enum FleetModel {
     /// The version, as shown by `gaia --version` and reported to the broker and the database.
     package static let version = "0.2.0"
     /// The oldest version that can work with the database schemas of this one. After a migration, older programs refuse to start.
-    package static let oldestCompatibleVersion = "0.1.0"
+    package static let oldestCompatibleVersion = "0.2.0"
 }

@@ -10,6 +10,7 @@ package struct Schema: Sendable {
     let namespace: String
     package let tables: String
     package let migrations: [String]
+    package let firstRollingVersion: Int
     package let functions: String
     let functionsHash: Int64
     let release: String
@@ -22,17 +23,21 @@ package struct Schema: Sendable {
     ///   - tables: SQL that creates the current tables, indexes and types. It runs only in a database without this schema.
     ///   - migrations: scripts with the numbers 2, 3 and so on, which turn older tables into the current ones. Each runs once, in
     ///     a transaction of its own. A script that starts with `create index concurrently` runs outside a transaction.
+    ///   - firstRollingVersion: the number of the last migration that needs a stopped fleet. A database with a lower version gets all
+    ///     its migrations and functions in one transaction, without a time limit.
     ///   - functions: scripts that define functions, views and triggers with `create or replace`. They run in this order, and again
     ///     after a migration or when one of them has changed. They need no privileges: see rights.functions.sql.
     ///   - oldestRelease: the oldest release whose processes can work with these tables and functions.
     package init(
-        name: String, namespace: String = "gaia", tables: String, migrations: [String] = [], functions: [String] = [],
-        release: String = FleetModel.version, oldestRelease: String = FleetModel.oldestCompatibleVersion
+        name: String, namespace: String = "gaia", tables: String, migrations: [String] = [],
+        firstRollingVersion: Int = 1, functions: [String] = [], release: String = FleetModel.version,
+        oldestRelease: String = FleetModel.oldestCompatibleVersion
     ) {
         self.name = name
         self.namespace = namespace
         self.tables = tables
         self.migrations = migrations
+        self.firstRollingVersion = firstRollingVersion
         self.functions = functions.joined(separator: "\n")
         self.release = release
         self.oldestRelease = oldestRelease

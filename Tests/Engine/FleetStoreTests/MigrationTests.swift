@@ -299,6 +299,44 @@ struct MigrationTests {
         }
     }
 
+    /// A later release of ``toy(_:)``, whose last migration needs a stopped fleet.
+    private static func stopping(_ migrations: [String], functions: String) -> [Schema] {
+        [
+            Schema(
+                name: "toy", namespace: "toy", tables: "", migrations: migrations,
+                firstRollingVersion: migrations.count + 1, functions: [functions])
+        ]
+    }
+
+    @Test("With a stopped fleet, all migrations and functions commit together, and no statement is limited to 5 s")
+    func stoppedFleet() async throws {
+        let migrations = [Self.column, Self.index, "select 1 / (current_setting('statement_timeout') <> '5s')::int;"]
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.migrate([Self.toy(Self.answer(1))])
+            let broken = Self.stopping(migrations, functions: "select toy.missing();")
+            let error = await #expect(throws: PostgresError.self) { try await ledger.store.migrate(broken) }
+            #expect(error?.sqlState == "42883")
+            #expect(try await Self.number("select count(*) from gaia.migration where name = 'toy'", ledger) == 1)
+            let new = Self.stopping(migrations, functions: Self.answer(2))
+            #expect(try await ledger.store.migrate(new) == ["toy"])
+            #expect(try await Self.hasIndex(ledger))
+            #expect(try await Self.number("toy.answer()", ledger) == 2)
+            #expect(try await ledger.store.schemaStatus(new) == .current)
+        }
+    }
+
+    @Test("A migration that needs a stopped fleet refuses a worker of its own release, before all earlier migrations")
+    func runningFleet() async throws {
+        let new = Self.stopping([Self.column, Self.index], functions: Self.answer(2))
+        try await Ledger.with { (ledger: Ledger) async throws -> Void in
+            try await ledger.store.migrate([Self.toy(Self.answer(1))])
+            _ = try await ledger.worker("forgotten")
+            let error = await #expect(throws: NotReady.self) { try await ledger.store.migrate(new) }
+            #expect(error?.description.contains("needs a stopped fleet, but 'forgotten'") == true)
+            #expect(try await Self.number("select count(*) from gaia.migration where name = 'toy'", ledger) == 1)
+        }
+    }
+
     @Test("Constraints that a migration left unvalidated are validated by the next call")
     func validation() async throws {
         try await Ledger.with { ledger in

@@ -18,13 +18,17 @@ struct TrialRelease: Program {
         let engine = Schema.engine
         let column = "alter table gaia.job add column trial_note text;"
         let index = "job_trial on gaia.job (trial_note);"
-        // In the trigger function gaia.screen_job. So each new job with a subject gets a note, also if an older process stores it.
-        let line = "new.people := null;"
+        // In gaia.insert_jobs. So each job from SQL or from `gaia web` gets a note, also if an older process stores it.
+        let line = "if made.attached is not null then"
+        let note = """
+            update gaia.job set trial_note = 'trial' where ctid = any (gaia.places_of_jobs(made.subsystems[1], made.keys));
+            """
         var features = Features.standard
         features.engineSchema = Schema(
             name: engine.name, tables: "\(engine.tables)\n\(column)\ncreate index \(index)",
             migrations: engine.migrations + [column, "create index concurrently \(index)"],
-            functions: [engine.functions.replacing(line, with: "\(line) new.trial_note := 'trial';")], release: version,
+            firstRollingVersion: engine.firstRollingVersion,
+            functions: [engine.functions.replacing(line, with: "\(note) \(line)")], release: version,
             oldestRelease: FleetModel.oldestCompatibleVersion)
         return features
     }()

@@ -2,11 +2,14 @@ import FleetModel
 import PostgresClient
 
 extension FleetStore {
-    /// Brings these schemas up to date, in this order. The fleet can keep running.
+    /// Brings these schemas up to date, in this order. Usually the fleet can keep running.
     ///
     /// It first applies the migrations that are due, one by one. Then one transaction creates the missing schemas, and applies the
     /// functions that have changed. Finally it validates constraints that were added as `not valid`. If it is interrupted, the next
     /// call continues. Several processes can call it at the same time, because each step holds a lock.
+    ///
+    /// If a schema is older than its ``Schema/firstRollingVersion``, the fleet must be stopped. Then all migrations and all functions
+    /// share one transaction.
     ///
     /// The pool needs two connections.
     ///
@@ -17,8 +20,8 @@ extension FleetStore {
     ///   - revertsFunctions: also applies functions that a newer program has replaced. Tables never go back.
     ///   - progress: gets a line before each step that can take long.
     /// - Returns: the names of the schemas whose functions were applied.
-    /// - Throws: ``NotReady`` if this program is too old for the database or does not know it, or if a live worker is too old for
-    ///   the new schemas.
+    /// - Throws: ``NotReady`` if this program is too old for the database or does not know it, or if a process still runs that
+    ///   the migration would break.
     @discardableResult
     package func migrate(
         _ schemas: [Schema], ifPresent unused: [Schema]? = nil, prerelease: Prerelease? = nil,
@@ -27,21 +30,24 @@ extension FleetStore {
         _ = try await hasHistory()
         var applied: [String]?
         while applied == nil {
-            applied = try await withMigrationLock(progress) { session, found in
-                var history = found
-                let wanted = try schemas + (unused ?? []).filter { try found.state(of: $0) != .missing }
+            applied = try await withMigrationLock(progress) { session, history in
+                let wanted = try schemas + (unused ?? []).filter { try history.state(of: $0) != .missing }
                 try history.refuseNewer(besides: schemas + (unused ?? []))
                 if let unused { try history.refuseUnknown(besides: schemas + unused) }
-                var states = try wanted.map { try history.state(of: $0) }
+                let states = try wanted.map { try history.state(of: $0) }
                 if let name = history.uncheckedSchema {
                     guard let prerelease else {
                         throw NotReady("the schema '\(name)' is out of date; run: gaia migrate")
                     }
                     if try await prerelease.adopt(history, in: session, progress: progress) {
-                        guard let migrated = try await migrateConverted(wanted, in: session) else { return nil }
-                        history = migrated
-                        states = try wanted.map { try history.state(of: $0) }
+                        return try await migrateAtOnce(wanted, in: session, progress: progress)
                     }
+                }
+                if wanted.contains(where: history.needsStoppedFleet) {
+                    progress("locking the tables")
+                    try await session.script(SQL.migrationLockTables)
+                    try await refuseAllWorkers(in: session)
+                    return try await migrateAtOnce(wanted, in: session, progress: progress)
                 }
                 let due = zip(wanted, states).filter { $0.1 != .current && ($0.1 != .replaced || revertsFunctions) }
                 for case (let schema, .migrating(let number)) in due {
@@ -66,23 +72,28 @@ extension FleetStore {
         return applied ?? []
     }
 
-    /// No fleet runs on a database that is being converted. So its migrations share that transaction, and a failure takes it all back.
-    ///
-    /// - Returns: nil if the next migration builds an index concurrently, which needs the commit first.
-    private func migrateConverted(_ schemas: [Schema], in session: PostgresSession) async throws -> SchemaHistory? {
-        var history = try SchemaHistory(await session.execute(SQL.migrationHistory()))
-        for schema in schemas {
-            while case .migrating(let number) = try history.state(of: schema) {
-                let script = schema.migrations[number - 2]
-                let index = try await session.execute(
-                    SQL.migrationIndex(namespace: schema.namespace, migration: script))
-                guard index == nil else { return nil }
-                try await session.script(script)
+    /// Applies all due migrations and all functions in one transaction, which has locked the tables of a stopped fleet. So nobody finds
+    /// new tables with old functions, and a failure takes everything back. No worker waits for us, so we do not limit the time.
+    private func migrateAtOnce(
+        _ schemas: [Schema], in session: PostgresSession, progress: (String) -> Void
+    ) async throws -> [String] {
+        // A migration can fire a deferred trigger. Until that has run, we could neither alter its table nor replace it.
+        try await session.script("set constraints all immediate")
+        let history = try SchemaHistory(await session.execute(SQL.migrationHistory()))
+        let states = try schemas.map { try history.state(of: $0) }
+        for case (let schema, .migrating(let next)) in zip(schemas, states) {
+            for number in next...schema.version {
+                progress("applying migration \(number) of \(schema.name)")
+                let script = schema.migrations[number - 2].replacing("index concurrently", with: "index")
+                try await session.migrationScript(script)
                 try await session.execute(schema.recording(version: number, hasFunctions: false))
-                history = try SchemaHistory(await session.execute(SQL.migrationHistory()))
             }
         }
-        return history
+        // Also the functions that have not changed, because a migration can have dropped the views and triggers of another schema.
+        for (schema, state) in zip(schemas, states) {
+            try await applyFunctions(of: schema, isNew: state == .missing, in: session)
+        }
+        return schemas.map(\.name)
     }
 
     /// Runs `body` in a transaction that has the lock for migrations. It waits without a limit, because an index can take hours.
@@ -123,6 +134,15 @@ extension FleetStore {
         }
     }
 
+    /// We refuse workers of any release, because a development build has the version of its next release, but older statements.
+    private func refuseAllWorkers(in session: PostgresSession) async throws {
+        guard let worker = try await session.execute(SQL.migrationWorkers()).first else { return }
+        throw NotReady(
+            "this migration needs a stopped fleet, but '\(worker.name)' (\(worker.version)) still has a lease; stop all Swift "
+                + "workers, dispatchers and web servers, and run gaia migrate again. If that process was killed, wait until its "
+                + "lease has ended")
+    }
+
     private func apply(migration number: Int, of schema: Schema, in session: PostgresSession) async throws {
         let script = schema.migrations[number - 2]
         if let index = try await session.execute(SQL.migrationIndex(namespace: schema.namespace, migration: script)) {
@@ -141,7 +161,7 @@ extension FleetStore {
             try await refuseOldWorkers(for: [schema], in: session)
             // The whole fleet waits now. So a migration must fail if it reads or rewrites a large table.
             try await session.script("set local statement_timeout = '5s'")
-            try await session.script(script)
+            try await session.migrationScript(script)
         }
         try await session.execute(schema.recording(version: number, hasFunctions: false))
     }
@@ -175,6 +195,18 @@ extension FleetStore {
         if !behind.isEmpty { return .behind(behind.map(\.name)) }
         let ahead = try schemas.filter { try history.state(of: $0) == .replaced }
         return ahead.isEmpty ? .current : .ahead(ahead.map(\.name))
+    }
+}
+
+extension PostgresSession {
+    /// Runs a script that can refuse the database with the SQLSTATE `GA100`. Its message says why, and its hint says what to do.
+    func migrationScript(_ sql: String) async throws {
+        do {
+            try await script(sql)
+        } catch {
+            guard error.sqlState == "GA100" else { throw error }
+            throw NotReady("\(error.message); \(error.hint ?? "")")
+        }
     }
 }
 

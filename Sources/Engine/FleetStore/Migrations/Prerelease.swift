@@ -21,20 +21,15 @@ package struct Prerelease: Sendable {
 
     /// Checks the schemas that only programs with that version have written, and converts them if they are those of the prerelease.
     ///
-    /// - Returns: whether it has converted them.
+    /// - Returns: whether it has converted them. Then no fleet runs, and the tables are locked.
     func adopt(_ history: SchemaHistory, in session: PostgresSession, progress: (String) -> Void) async throws -> Bool {
-        do {
-            try await session.script(check)
-            guard history.isUnchecked(Schema.engineName),
-                history.functionsHash(of: Schema.engineName) == engineFunctionsHash
-            else { return false }
-            progress("converting the tables of a development build")
-            try await session.script(SQL.migrationLockTables)
-            for script in conversion { try await session.script(script) }
-            return true
-        } catch {
-            guard error.sqlState == "GA100" else { throw error }
-            throw NotReady("\(error.message); \(error.hint ?? "")")
-        }
+        try await session.migrationScript(check)
+        guard history.isUnchecked(Schema.engineName),
+            history.functionsHash(of: Schema.engineName) == engineFunctionsHash
+        else { return false }
+        progress("converting the tables of a development build")
+        try await session.script(SQL.migrationLockTables)
+        for script in conversion { try await session.migrationScript(script) }
+        return true
     }
 }

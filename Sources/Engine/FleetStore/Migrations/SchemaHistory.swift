@@ -27,6 +27,11 @@ struct SchemaHistory {
 
     func functionsHash(of name: String) -> Int64? { rows[name]?.last?.functionsHash }
 
+    func needsStoppedFleet(_ schema: Schema) -> Bool {
+        guard let last = rows[schema.name]?.last else { return false }
+        return last.version < schema.firstRollingVersion
+    }
+
     /// Throws if a newer release has shut this program out of a schema that it does not use. The triggers of that schema still run.
     func refuseNewer(besides schemas: [Schema]) throws {
         let release = Self.release(of: schemas)
