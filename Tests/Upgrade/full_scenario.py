@@ -27,6 +27,11 @@ ROWS_WITHOUT_OPERATION = """
     insert into gaia.browser_sign_in (name, origins, expires_at, content)
     values ('shop', '{https://shop.example.org}', now() + interval '1 day', '{}');
     insert into gaia.gateway_check values ('gateway', '{chat/chat-2}', now() + interval '1 minute')"""
+AGEING = """
+    update gaia.job set created_at = created_at - interval '1 hour', finished_at = finished_at - interval '1 hour'
+    where subsystem = 'trip';
+    update gaia.job_batch set created_at = created_at - interval '1 hour' where subsystem = 'trip';
+    update gaia.job_family set created_at = created_at - interval '1 hour' where subsystem = 'trip'"""
 BLOCKED_TASKS = 23  # A claim stores a cursor if it has passed more than 20.
 SWIFT_ORDER = {"role": "order", "fails": False, "doubt": "never", "hasUndo": True}
 
@@ -81,8 +86,10 @@ class FullScenario(Scenario):
     def use_features(self) -> None:
         for job in self.trip("forgetful", "forgetful", {"text": "gone"}), self.trip("brief", "brief"):
             job.result(timeout=120)
-        aged = "finished_at = finished_at - interval '1 hour', kept_from = kept_from - interval '1 hour'"
-        self.sql(f"update gaia.job set {aged} where subsystem = 'trip' returning key")
+        # Retention must keep a cancelled job of a run, and so gives it a row in gaia.kept_job.
+        (filed := self.trip("forgetful", "filed", {"text": "kept"}, run="filed", delay=MONTH)).cancel()
+        ended(filed)
+        self.servers.connection.execute(AGEING)
         (self.folder / "data").mkdir()
         roots = f"data={self.folder / 'data'}"
         worker = self.swift_worker(GAIA_FILE_ROOTS=roots, GAIA_BROWSER_SIGN_IN_KEY="k" * 32, GAIA_USABILITY_METRICS="false")
@@ -135,6 +142,7 @@ class FullScenario(Scenario):
         ended(self.trip("echo", "no-output", {"unstorable": True}))
         ended(self.trip("echo", "failed", {"fail": True}, headers={"tenant": "acme"}))
         ended(self.trip("echo", "retried", {"fail": True}))
+        ended(self.trip("echo", "in-time", deadline=MONTH))
         for key in ("awaited", "unwanted"):
             self.trip("echo", key, delay=MONTH)
         self.trip("echo", "awaited", delay=MONTH, reply_to="replies")
@@ -147,10 +155,11 @@ class FullScenario(Scenario):
         super().send_jobs()
         self.gaia("cron", "run", "skipping", "--id", "first")
         self.sql("update gaia.cron set next_at = now() where name = 'skipping' returning name")
-        until(lambda: not {"gaia.cron_skip", "gaia.unfinished_job"} & set(self.empty_tables()))
+        until(lambda: not {"gaia.awaited_key", "gaia.cron_skip", "gaia.unfinished_job"} & set(self.empty_tables()))
 
     def record_steps(self) -> None:
-        until(lambda: self.sql("select from gaia.job where details_removed") and self.sql("select from gaia.used_key"))
+        until(lambda: self.sql("select from gaia.job where details_removed") and self.sql("select from gaia.kept_job"))
+        until(lambda: self.sql("select from gaia.noted_key where reason = 'used'"))
         self.fleet.handle("trip/ended-steps").signal("early", "before the job")
         self.trip("ended-steps", "ended-steps")
         self.trip("generating", "generating")

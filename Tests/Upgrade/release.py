@@ -142,20 +142,24 @@ class Dump:
         self.load(url)
         # Otherwise the fleet notices a restore. All tokens then jump, which would hide a token that has fallen.
         psql(url, "delete from gaia.timeline")
-        return move_times(url, self.facts["dumped_at"], ahead)
+        shift = move_times(url, self.facts["dumped_at"], ahead)
+        # Its `gaia web` has stopped. A migration can refuse while that has a lease.
+        psql(url, "update gaia.worker set lease_until = least(lease_until, now()) where mode = 'intake'")
+        return shift
 
 
 def move_times(url: str, dumped_at: str, ahead: timedelta) -> timedelta:
     """Moves all times by the age of a dump and by `ahead`, or retention would delete its jobs. Returns that shift.
 
-    Times in keys stay, as in the history.
+    Times in keys stay, as in the history. Only those of gaia.job_batch move, because they must equal those of the jobs.
     """
     times = """
         select format('update %s set %s', attrelid::regclass, string_agg(format('%I = %1$I + $1', attname), ', '))
         from pg_attribute join pg_class on pg_class.oid = attrelid
         where atttypid = 'timestamptz'::regtype and relkind = 'r' and attgenerated = ''
             and relnamespace in (select to_regnamespace(namespace) from gaia.migration)
-            and not exists (select from pg_index where indrelid = attrelid and indisunique and attnum = any (indkey))
+            and (relname = 'job_batch'
+                or not exists (select from pg_index where indrelid = attrelid and indisunique and attnum = any (indkey)))
         group by attrelid"""
     with psycopg.connect(url) as connection:
         connection.execute("set local session_replication_role = replica")

@@ -244,7 +244,7 @@ class Scenario:
         self.gaia("limit", "open", "mail")
         ((cancel,),) = self.sql("select id from gaia.bulk_action")
         self.gaia("bulk", "start", cancel, "--wait")
-        ((child,),) = self.sql("select key from gaia.job where is_child and subsystem = 'shop'")
+        ((child,),) = self.sql("select key from gaia.job_family where is_child and subsystem = 'shop'")
         for key in ("signal", "group-1", child):
             self.fleet.handle(f"shop/{key}").signal("approved", "after the dump")
         for key in ("delayed", "retrying", "sleeping", "early-signal"):

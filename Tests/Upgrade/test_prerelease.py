@@ -12,6 +12,7 @@ import pytest
 from rig import ended, private_database, private_servers, private_urls, until
 from wire import Client, Worker
 
+from moved import rows_with_moved_facts, unlisted
 from refusals import refusal, refusals_of_all_programs
 from release import PRERELEASE, THIS, catalog, lost_values, migrate, pg_dump, psql, rows
 from scenario import Scenario
@@ -87,10 +88,14 @@ def effects(scenario: Scenario, key: str) -> list[str]:
 def test_no_value_is_lost(url: str) -> None:
     before = rows(url)
     migrate(THIS, url)
-    after = rows(url)
+    after = rows_with_moved_facts(url)
+    assert unlisted(url) == []
     assert {place for place in lost_values(before, after) if not place.startswith("gaia.job_type.")} == {
         "gaia.backlog_clock.picks_left",
         "gaia.bulk_action.filter",
+        "gaia.job.kept_as",
+        "gaia.job.kept_from",
+        "gaia.job.reviews",
         "gaia.migration.signatures",
         "gaia.request.id",
         "gaia.step.steps_before",
@@ -203,7 +208,7 @@ def test_a_failure_after_the_conversion_takes_it_back(url: str) -> None:
 def test_what_users_have_added_to_a_table_stays(url: str) -> None:
     additions = """
         create index my_index on gaia.job (producer);
-        create table my_order (subsystem text, key text, foreign key (subsystem, key) references gaia.job);
+        create table my_order (subsystem text, key text, foreign key (subsystem, key) references gaia.job (subsystem, key));
         create trigger my_trigger before update on gaia.step for each row execute function suppress_redundant_updates_trigger();
         grant select on gaia.job to pg_monitor;
         grant select (name) on gaia.cron to pg_monitor;

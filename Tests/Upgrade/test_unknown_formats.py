@@ -97,7 +97,7 @@ def newer_functions(scenario: Scenario) -> Iterator[None]:
 
 def change_step(servers: Servers, key: str, name: str, member: str, value: str) -> list[Any]:
     """Returns the job's steps afterwards."""
-    waiting = "select from gaia.job where key = %s and state <> 'running' and steps > 0"
+    waiting = "select from gaia.job natural join gaia.job_steps where key = %s and state <> 'running' and steps > 0"
     until(lambda: servers.connection.execute(waiting, [key]).rowcount)
     servers.connection.execute(f"update gaia.step set {member} = %s where key = %s and name = %s".encode(), [value, key, name])
     return steps_of(servers, key)
