@@ -35,7 +35,7 @@ declare
     detail text;
 begin
     drop function if exists gaia.insert_jobs, gaia.new_job, gaia.all_jobs_after, gaia.discarded_jobs_after, gaia.listed_jobs_after,
-        gaia.subject_jobs_after, gaia.pull_claims_of;
+        gaia.subject_jobs_after, gaia.pull_claims_of, gaia.used_key_of;
     drop view if exists gaia.cron_status, gaia.searched_job, gaia.pull_claim, gaia.task_stage, gaia.open_question;
     drop type gaia.new_job;
 exception when dependent_objects_still_exist then
@@ -112,7 +112,7 @@ from (
     from (select created_at, subsystem, type, key, count(*) over (partition by created_at, subsystem, type) as size from gaia.job) job
     group by created_at, subsystem, type, case when size > 1000 then key end
 ) batch;
-create index job_batch_kept on gaia.job_batch (type, kept_as, created_at) where kept_as is not null;
+create index job_batch_type on gaia.job_batch (type, kept_as, created_at);
 
 create table gaia.kept_job (
     subsystem text not null,
@@ -291,6 +291,30 @@ exception when dependent_objects_still_exist then
     get stacked diagnostics detail = pg_exception_detail;
     raise exception 'the migration must remove a table that one of your objects uses: %', detail using errcode = 'GA100',
         hint = 'drop yours, and run gaia migrate again';
+end $$;
+
+-- The primary key begins with `key`. Users' foreign keys depend on its index, and so can the replica identity. We set both again.
+do $$
+declare
+    is_identity constant boolean := (select indisreplident from pg_index where indexrelid = 'gaia.job_pkey'::regclass);
+    foreign_keys record;
+    detail text;
+begin
+    select string_agg(format('alter table %s drop constraint %I;', conrelid::regclass, conname), ' ') as removal,
+        string_agg(format('alter table %s add constraint %I %s;', conrelid::regclass, conname, pg_get_constraintdef(oid)), ' ') as addition,
+        string_agg(pg_describe_object(tableoid, oid, 0), ', ') as names
+    into foreign_keys from pg_constraint where contype = 'f' and conindid = 'gaia.job_pkey'::regclass and conparentid = 0;
+    execute coalesce(foreign_keys.removal, '');
+    alter table gaia.job drop constraint job_pkey, add primary key (key, subsystem);
+    execute coalesce(foreign_keys.addition, '');
+    if is_identity then
+        alter table gaia.job replica identity using index job_pkey;
+    end if;
+exception when dependent_objects_still_exist or insufficient_privilege then
+    get stacked diagnostics detail = pg_exception_detail;
+    raise exception 'the migration must replace the primary key of gaia.job, which one of your objects uses: %',
+        coalesce(nullif(detail, ''), foreign_keys.names)
+        using errcode = 'GA100', hint = 'drop yours, run gaia migrate again, and then create it again';
 end $$;
 
 alter table gaia.job add is_normalised boolean not null default true, add is_plain boolean not null default false;
