@@ -100,11 +100,13 @@ end $$;
 
 -- Makes new children wait until this attempt of their parent succeeds or waits in a step. Its completion must release them, so we attach
 -- the parent. Call this after all inserts: one can wait long for an application's transaction, and the parent must not be locked meanwhile.
+-- We do not wait for the parent's lock, because its own handler can hold it, as after gaia.record_step. The leader then attaches the
+-- parent: see watching.functions.sql.
 create or replace function gaia.await_parent(parent gaia.job, subsystems text[], keys text[]) returns void
 language plpgsql as $$
 begin
     if parent.is_plain then
-        update gaia.job set is_plain = false where subsystem = parent.subsystem and key = parent.key and is_plain;
+        perform gaia.try_attach(parent.subsystem, parent.key);
     end if;
     if keys is not null then
         insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, plan_token, acyclic)
