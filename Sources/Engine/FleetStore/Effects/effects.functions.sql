@@ -76,6 +76,12 @@ begin
     loop
         delete from gaia.job_log where key = any (batch.keys) and subsystem = batch.subsystem and exists (select from gaia.job_log);
         delete from gaia.missing_output where key = any (batch.with_errors) and subsystem = batch.subsystem;
+        -- If somebody deletes a cancelled job by hand, the request stays. It must stop the job's message, which can still be in a queue.
+        insert into gaia.noted_key (hash, reason)
+        select gaia.key_hash(request.subsystem, request.key), 'cancelled'
+        from unnest(batch.with_errors) as given (key), gaia.cancellation_by_key(batch.subsystem, given.key) request
+        where request.ended_job
+        on conflict do nothing;
         perform gaia.unlist_new_jobs(batch.subsystem, batch.just_stored);
         continue when batch.attached is null;
         perform gaia.unlist_jobs(batch.subsystem, batch.attached, batch.times);

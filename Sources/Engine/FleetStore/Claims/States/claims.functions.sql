@@ -142,8 +142,9 @@ begin
         from (select unnest(places), unnest(jobs), unnest(type_attempts), unnest(are_repeatable), unnest(lost_tokens))
             given (place, arrived, attempts_max, repeatable, lost_token),
             lateral (select * from gaia.job where ctid = given.place offset 0) job
-        where (job.state = 'running' and job.worker = the_worker and job.epoch = the_epoch and job.token = lost_token
-            or gaia.is_takeable(job))
+        -- Our epoch can have ended while we waited for a lock. Its jobs are takeable then, but gaia.claim_of would think they had not run.
+        where case when job.state = 'running' and job.worker = the_worker and job.epoch = the_epoch then job.token = lost_token
+            else gaia.is_takeable(job) end
           -- An erasure can have changed the payload of a job that we have just stored.
           and (gaia.has_payload(job, (arrived).payload) or job.erased and gaia.key_hash(job.subsystem, job.key) = any (inserted.hashes))
           and gaia.has_same_envelope(job, (arrived).type, (arrived).options ->> 'subject', (arrived).options -> 'headers')
