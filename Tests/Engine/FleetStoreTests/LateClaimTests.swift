@@ -26,7 +26,8 @@ struct LateClaimTests {
     func deletedJob() async throws {
         try await Ledger.with { (ledger: Ledger) async throws -> Void in
             let owner = try await ledger.worker()
-            try await ledger.pool.script("select gaia.enqueue('test.do.v1', '{}', 'k'); select gaia.cancel('test', 'k')")
+            try await ledger.pool.script(
+                "select gaia.enqueue('test.do.v1', '{}', 'k'); select gaia.cancel('test', 'k')")
             try await ledger.pool.script("select fixture.lose_jobs()")
             _ = try await ledger.claim(Ledger.request("k", payload: "{}"), by: owner)
             let states = try await ledger.lines("select state::text from gaia.job")
