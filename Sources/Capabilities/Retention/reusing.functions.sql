@@ -49,6 +49,23 @@ begin
         from gaia.job_family_of(stored.subsystem, stored.key)) is true;
 end $$;
 
+-- Gives a locked child that has never run the payload, sender, headers and subject of `child`, without the people who are erased.
+create or replace function gaia.rewrite_child(locked gaia.job, parent gaia.job, child jsonb) returns void
+language plpgsql as $$
+declare
+    the_subject constant pg_catalog.text := coalesce(child ->> 'subject', parent.subject);
+    rest constant pg_catalog.text := gaia.without_erased(locked.type, the_subject, child ->> 'payload');
+begin
+    update gaia.job
+    set payload = rest, payload_hash = null, sender = child ->> 'sender', headers = child -> 'headers', subject = the_subject
+    where subsystem = locked.subsystem and key = locked.key and rest is not null;
+    update gaia.job_family set has_own_subject = child ? 'subject' where key = locked.key and subsystem = locked.subsystem;
+    if rest is distinct from child ->> 'payload' then
+        perform gaia.erase_job(locked, rest);
+    end if;
+    perform gaia.screen_jobs(array[locked.subsystem], array[locked.key]);
+end $$;
+
 -- Prepares the ledger for a child that the running job `parent` enqueues under a key that is taken. `child` and `after` are as in
 -- gaia.fan_out. Returns true if we have deleted a job that a correction has made obsolete. The caller must then recall its dependents.
 create or replace function gaia.make_room(parent gaia.job, child jsonb, after jsonb) returns boolean
@@ -85,12 +102,7 @@ begin
     elsif is_outdated and family.is_cleanup and locked.waits_for = 'jobs' and locked.type = child ->> 'type' then
         -- The correction has kept this clean-up job, because a part of the old plan has run. It now cleans up after both plans.
         if not is_same then
-            update gaia.job
-            set payload = child ->> 'payload', payload_hash = null, sender = child ->> 'sender', headers = child -> 'headers',
-                subject = coalesce(child ->> 'subject', parent.subject)
-            where subsystem = the_subsystem and key = the_key;
-            update gaia.job_family set has_own_subject = child ? 'subject' where key = the_key and subsystem = the_subsystem;
-            perform gaia.screen_jobs(array[the_subsystem], array[the_key]);
+            perform gaia.rewrite_child(locked, parent, child);
         end if;
         perform gaia.add_dependencies(the_subsystem, the_key, after);
     end if;

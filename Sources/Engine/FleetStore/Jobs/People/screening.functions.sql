@@ -89,7 +89,7 @@ begin
     end if;
     erased_ids := gaia.erased_among(named.ids);
     if erased_ids <> '{}' or named.has_emptied then
-        perform gaia.erase_job(job)
+        perform gaia.erase_job(job, case when not details_removed then gaia.without_erased(type, subject, payload) end)
         from unnest(named.subsystems, named.keys) as given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
         where details_removed or (gaia.people_in(type, payload) || subject::text) && erased_ids;
     end if;
@@ -99,11 +99,10 @@ begin
 end $$;
 
 -- Removes the erased people from a locked job. The trigger job_changed then calls gaia.erase_records.
-create or replace function gaia.erase_job(locked gaia.job) returns void
+-- - rest: its payload without them, or null if it was for nobody else. To give the job a new payload that names an erased person, pass what
+--   is left of that payload. If you stored it first, change capture would see it.
+create or replace function gaia.erase_job(locked gaia.job, rest text) returns void
 language plpgsql as $$
-declare
-    rest constant pg_catalog.text :=
-        case when not locked.details_removed then gaia.without_erased(locked.type, locked.subject, locked.payload) end;
 begin
     if not locked.is_plain then
         perform gaia.prepare_erasure(locked, is_complete => rest is null);

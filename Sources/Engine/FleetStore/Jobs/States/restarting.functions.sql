@@ -34,6 +34,37 @@ begin
     perform gaia.attach(subsystems, keys);
 end $$;
 
+-- Erases the jobs that would name an erased person after their restart, and lists them as SUBSYSTEM/KEY. The arguments are those of
+-- gaia.restart_jobs. A job in `shared` has its new payload already, without these people. A job in `cancelled` was for nobody else.
+create or replace function gaia.screen_restarts(subsystems text[], keys text[], payloads text[], out shared text[], out cancelled text[])
+language plpgsql as $$
+declare
+    named pg_catalog.record;
+begin
+    shared := '{}';
+    cancelled := '{}';
+    for named in
+        select job, job.subsystem, job.key, state, rest
+        from unnest(subsystems, keys, payloads) as given (subsystem, key, new_payload), gaia.job_by_key(given.subsystem, given.key) job,
+            lateral (
+                select gaia.without_erased(type, subject, coalesce(new_payload, payload))
+                where subject is not null or exists (select from gaia.person_field where type = job.type) offset 0) screened (rest)
+        where rest is distinct from coalesce(new_payload, payload)
+    loop
+        perform gaia.erase_job(named.job, named.rest);
+        if named.rest is not null then
+            shared := shared || (named.subsystem || '/' || named.key);
+            continue;
+        end if;
+        cancelled := cancelled || (named.subsystem || '/' || named.key);
+        -- An erasure leaves a success alone, but this job was about to start over.
+        if named.state = 'succeeded' then
+            perform gaia.cancel_erased(named.subsystem, named.key);
+            update gaia.job set output = null where subsystem = named.subsystem and key = named.key;
+        end if;
+    end loop;
+end $$;
+
 -- Lets jobs that have ended run again, in the given order. Their attempts, age and deadline start from zero, and they no longer expire.
 -- - note: the entry to add to their errors, from gaia.new_error.
 -- - payloads: for each job a new payload, or null to keep the old one.
@@ -42,13 +73,17 @@ end $$;
 create or replace function gaia.restart_jobs(
     subsystems text[], keys text[], note jsonb, payloads text[] default null, repeated text[] default '{}') returns void
 language plpgsql as $$
+declare
+    screened pg_catalog.record;
 begin
     perform gaia.forget_decoding(subsystems, keys), gaia.revise_keys(subsystems, keys, payloads, repeated);
     perform gaia.prepare_restart(array_agg(job.subsystem), array_agg(job.key))
     from unnest(subsystems, keys) as given (subsystem, key), gaia.job_by_key(given.subsystem, given.key) job
     where not job.is_plain having count(*) > 0;
+    screened := gaia.screen_restarts(subsystems, keys, payloads);
     with named as materialized (
-        select given.*, job.is_plain, ends_as is not null as is_ending, case
+        select given.*, job.is_plain, job.subsystem || '/' || job.key = any (screened.shared) as is_shared,
+            ends_as is not null as is_ending, case
                 when ends_as is not null then 'infinity'
                 -- A job that has never started keeps the rest of its delay.
                 when claimed_at is null and due_at > now() then due_at
@@ -57,6 +92,7 @@ begin
         from unnest(subsystems, keys, payloads) as given (subsystem, key, new_payload)
         cross join gaia.job_by_key(given.subsystem, given.key) job
         left join lateral (select * from gaia.ending_of(job.subsystem, job.key) where not job.is_plain offset 0) ending on true
+        where job.subsystem || '/' || job.key <> all (screened.cancelled)
     ), deadlines as (
         update gaia.job_deadline set deadline_at = null, expires_at = null
         where ctid = any (array(
@@ -68,14 +104,16 @@ begin
         token = token + 1, attempt = 0, crashes = 0, output = null, finished_at = null, progress = null,
         retried_at = case when is_ending then retried_at else now() end, waits_for = case when is_ending then 'step' end,
         due_at = null, aged_from = null, is_dropped = false,
-        payload = coalesce(new_payload, payload), payload_hash = null, is_normalised = is_normalised or new_payload is not null,
-        errors = gaia.with_error(errors, jsonb_build_object('attempt', attempt) || note)
+        payload = case when is_shared then payload else coalesce(new_payload, payload) end, payload_hash = null,
+        is_normalised = is_normalised or new_payload is not null,
+        errors = gaia.with_error(
+            errors, jsonb_build_object('attempt', attempt) || case when is_shared then gaia.without_message(note) else note end)
     from named where job.ctid = (select ctid from gaia.job where subsystem = named.subsystem and key = named.key);
     perform gaia.screen_jobs(subsystems, keys);
     -- The due times are a microsecond apart, so that the leader publishes the jobs in the given order.
     insert into gaia.scheduled_job (subsystem, key, due_at, reason)
     select job.subsystem, job.key, coalesce(nullif(not_before, now()), now() - (cardinality(keys) - number) * interval '1 microsecond'),
-        -- A job for an erased person is cancelled again at once. We then publish only its result.
+        -- A job for an erased person is cancelled instead. We then publish only its result.
         case when finished_at is null then 'scheduled' else 'answer' end
     from unnest(subsystems, keys) with ordinality as given (subsystem, key, number), gaia.job_by_key(given.subsystem, given.key) job
     on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = excluded.reason, worker = null, epoch = null;
