@@ -159,7 +159,7 @@ begin
     -- An earlier attempt of this job may have stored it, and since then it may have been changed or replaced.
     select k.* into m
     from gaia.memory_job n
-    join gaia.job j on j.subsystem = 'memory' and j.key = n.key and j.created_at <= n.created_at
+    join gaia.job_by_key('memory', n.key) j on j.created_at <= n.created_at
     join gaia.memory k on k.id = n.memories[1]
     where n.key = job_key and n.owner = u.id;
     if found then
@@ -316,7 +316,7 @@ begin
     -- A newer job can have the key of one that has aged out.
     keys := array(
         select n.key from gaia.memory_job n
-        join gaia.job j on j.subsystem = 'memory' and j.key = n.key and j.created_at <= n.created_at and not j.erased
+        join gaia.job_by_key('memory', n.key) j on j.created_at <= n.created_at and not j.erased
         where n.owner = u.id and (the_id is null or the_id = any (n.memories)));
     -- A running job would write the text into its output after the deletion. It ends within milliseconds, unless its worker died.
     for round in 1..100 loop

@@ -154,7 +154,7 @@ select task.key, lesson, title, (select priority from gaia.job_order_of('session
     coalesce(stuck.reason, case state when 'running' then (select name from gaia.worker where id = job.worker)
         else (gaia.last_error(errors)).message end, '') as detail
 from gaia.task
-join gaia.job on job.subsystem = 'session' and job.key = task.key
+cross join gaia.job_by_key('session', task.key) job
 cross join lateral (
     select case job.state
         when 'indeterminate' then 'it may have taken effect; find out, then resolve or retry it'
