@@ -156,15 +156,22 @@ $$;
 -- Gives a locked child that is about to run again the sender, the subject and the headers of this call.
 create or replace function gaia.correct_child(caller gaia.job, the_subsystem text, the_key text, child jsonb) returns void
 language plpgsql as $$
+declare
+    the_subject constant pg_catalog.text := coalesce(child ->> 'subject', caller.subject);
+    locked gaia.job;
 begin
-    update gaia.job set sender = child ->> 'sender' where subsystem = the_subsystem and key = the_key;
-    update gaia.job set subject = coalesce(child ->> 'subject', caller.subject), headers = nullif(child -> 'headers', '{}')
-    where subsystem = the_subsystem and key = the_key and not gaia.fits_call(job, caller, child);
-    if found then
-        update gaia.job_family set has_own_subject = child ? 'subject' where key = the_key and subsystem = the_subsystem;
-        -- The new subject can be an erased person.
-        perform gaia.screen_jobs(array[the_subsystem], array[the_key]);
+    update gaia.job set sender = child ->> 'sender' where subsystem = the_subsystem and key = the_key returning * into locked;
+    if gaia.fits_call(locked, caller, child) is not false then
+        return;
     end if;
+    update gaia.job_family set has_own_subject = child ? 'subject' where key = the_key and subsystem = the_subsystem;
+    if gaia.without_erased(locked.type, the_subject, locked.payload) is null then
+        perform gaia.erase_job(locked, null);
+    else
+        update gaia.job set subject = the_subject, headers = nullif(child -> 'headers', '{}')
+        where subsystem = the_subsystem and key = the_key;
+    end if;
+    perform gaia.screen_jobs(array[the_subsystem], array[the_key]);
 end $$;
 
 -- Makes a locked, stored job ready for a call. If its run is cancelled, it joins the caller's. It runs again if it was cancelled only with
