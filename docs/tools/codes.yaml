@@ -169,7 +169,7 @@ sql:
   GA004: The token lacks a grant for this worker.
   GA006: The registration or claim of a pull worker is not valid.
   GA007: The other kind of worker, Swift or pull, serves this subsystem.
-  GA100: "`gaia migrate` cannot convert this database of a development build. The message says why."
+  GA100: "`gaia migrate` refuses this database, and has changed nothing. The message says why."
   GA008: The token has too many live workers.
   GA009: A failover or a restore may have lost the jobs that this attempt has enqueued.
   GM403: The quota of memories is used up.

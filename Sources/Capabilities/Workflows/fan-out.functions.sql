@@ -95,22 +95,12 @@ begin
             perform gaia.plan_in_step(parent, child.subsystem, child.key, the_step);
         end if;
     end loop;
-    perform gaia.await_parent(parent, held_subsystems, held_keys);
-end $$;
-
--- Makes new children wait until this attempt of their parent succeeds or waits in a step. Its completion must release them, so we attach
--- the parent. Call this after all inserts: one can wait long for an application's transaction, and the parent must not be locked meanwhile.
--- We do not wait for the parent's lock, because its own handler can hold it, as after gaia.record_step. The leader then attaches the
--- parent: see watching.functions.sql.
-create or replace function gaia.await_parent(parent gaia.job, subsystems text[], keys text[]) returns void
-language plpgsql as $$
-begin
-    if parent.is_plain then
-        perform gaia.try_attach(parent.subsystem, parent.key);
-    end if;
-    if keys is not null then
+    -- The new children wait until this attempt succeeds or waits in a step. We must not lock the parent, because that would hold up its
+    -- end. So the leader attaches it: see watching.functions.sql.
+    if held_keys is not null then
         insert into gaia.dependency (subsystem, key, upstream_subsystem, upstream_key, always, plan_token, acyclic)
-        select subsystem, key, parent.subsystem, parent.key, false, parent.token, true from unnest(subsystems, keys) child (subsystem, key)
+        select subsystem, key, parent.subsystem, parent.key, false, parent.token, true
+        from unnest(held_subsystems, held_keys) child (subsystem, key)
         on conflict do nothing;
     end if;
 end $$;

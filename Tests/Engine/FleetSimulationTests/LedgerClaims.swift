@@ -181,8 +181,7 @@ extension LedgerModel {
         let row =
             jobs[question.key]
             ?? JobRow(
-                content: question.content, state: .queued, attemptsMax: question.attemptsMax, replyTo: question.replyTo,
-                isRepeatable: question.isRepeatable)
+                content: question.content, state: .queued, attemptsMax: question.attemptsMax, replyTo: question.replyTo)
         guard isSame(row, question), isTakeable(row) else { return classify(question, by: owner, isMe: isLive(owner)) }
         jobs[question.key] = row
         if question.replyTo != row.replyTo { wait(question) }

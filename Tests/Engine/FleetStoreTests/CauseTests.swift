@@ -116,7 +116,8 @@ struct CauseTests {
                 select fixture.add_job('k', 'scheduled', type => string_agg(md5(n::text), ''), payload => '{"url": "http://a.example"}',
                     not_before => now())
                 from generate_series(1, 80) n;
-                select fixture.set_errors(jsonb_build_array(gaia.error_of('deadline'))), fixture.end_jobs('discarded')
+                select fixture.set_errors(jsonb_build_array(gaia.error_of('deadline') || gaia.attempt_note(0))),
+                    fixture.end_jobs('discarded')
                 """)
             while try await ledger.store.foldCauses() {}
             #expect(try await ledger.store.discardedGroups().map { "\($0.host) \($0.count)" } == [" 1"])

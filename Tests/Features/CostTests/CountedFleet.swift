@@ -17,11 +17,12 @@ enum JobPath: CaseIterable {
     /// Raise a number only if the path cannot do without it, and lower it when you can.
     var budget: (roundTrips: Int, statements: Int) {
         switch self {
-        case .plainJob: (2, 3)
-        case .jobAndItsRepeat: (6, 7)
-        case .jobFromSQL: (8, 10)
-        case .retry: (8, 11)
-        case .fairJob, .jobInGroup: (7, 11)
+        case .plainJob: (2, 2)
+        case .jobAndItsRepeat: (6, 6)
+        case .jobFromSQL: (8, 9)
+        case .retry: (8, 10)
+        case .fairJob: (7, 11)
+        case .jobInGroup: (6, 10)
         case .stepAndSignal: (12, 19)
         case .pulledJob, .sessionTask, .taskForOneSession: (6, 14)
         }

@@ -63,7 +63,7 @@ struct PullStepTests {
                     name: "test-completion-waits",
                     sql: """
                         select 1 from pg_stat_activity
-                        where datname = current_database() and wait_event_type = 'Lock' and query like '%with outcome%'
+                        where datname = current_database() and wait_event_type = 'Lock' and query like '%for no key update%'
                         """)
                 try await eventually("the completion to wait") { try await !pull.store.pool.execute(waits).isEmpty }
             }

@@ -132,6 +132,10 @@ struct EveryOptionTests {
                 for way in ["request", "sql"] + (sample.isInMessage ? ["backlog", "claim"] : []) {
                     try await ledger.expect(sample, inJob: "\(way)-\(sample.member)")
                 }
+                // A deleted job must leave no row of its option behind, which its next job would meet.
+                _ = try await ledger.lines("select gaia.delete_jobs('test', '{sql-\(sample.member)}')::text")
+                try await ledger.pool.script("select fixture.lose_scheduled_rows()")
+                #expect(try await ledger.lines("select gaia.enqueue_json('\(sample.text("sql"))')") == ["scheduled"])
             }
         }
     }
