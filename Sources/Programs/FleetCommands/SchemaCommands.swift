@@ -14,9 +14,10 @@ struct MigrateCommand: AsyncParsableCommand {
         commandName: "migrate",
         abstract: "Create the database schema or bring it up to date.",
         discussion: """
-            You can run it at any time, even several times at once, and while the fleet runs. If it is interrupted, run it \
-            again. It creates the tables of the features that are on, and applies migrations and functions that have changed. \
-            It keeps the tables and functions of a newer program.
+            You can usually run it while the fleet runs, even several times at once. To upgrade from 0.1.0, or to skip a \
+            release, stop the fleet first. If it is interrupted, run it again. It creates the tables of the features that \
+            are on, and applies migrations and functions that have changed. It keeps the tables and functions of a newer \
+            program.
             """)
 
     @OptionGroup var settings: SettingsOptions
