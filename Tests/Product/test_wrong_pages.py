@@ -162,24 +162,6 @@ def test_a_click_can_lead_to_a_page_that_is_only_named_like_a_login_page(shop: S
     assert shop.script("/admin", {"do": "click", "selector": "#link"}, {"do": "pdf", **PDF}, page={"sign_in": "admin"}) == []
 
 
-@pytest.mark.long
-def test_sign_ins_stay_readable_while_a_browser_worker_of_the_first_release_runs(shop: Shop) -> None:
-    shop.servers.fixture("add_worker('first', '{browser}')")
-    shop.servers.fixture("set_worker_version('first', '0.1.0')")
-    try:
-        assert shop.sign_in("shared") == []
-        assert COOKIE.encode() in shop.stored("shared")
-        shop.use_key("")
-        shop.use_key(KEY)
-        assert shop.visit("/inline", page={"sign_in": "shared"}) == []
-        assert COOKIE.encode() in shop.stored("shared")
-    finally:
-        shop.servers.fixture("lose_workers('{first}')")
-    shop.use_key("")
-    shop.use_key(KEY)
-    until(lambda: COOKIE.encode() not in shop.stored("shared"))
-
-
 def test_the_database_has_no_readable_sign_in_and_only_its_key_opens_one(shop: Shop) -> None:
     assert shop.sign_in("secret") == []
     assert COOKIE.encode() not in shop.stored("secret")

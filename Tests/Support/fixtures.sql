@@ -404,9 +404,6 @@ language sql as $$
     returning id
 $$;
 
-create or replace function fixture.set_worker_version(worker_name text, new_version text) returns void
-language sql as $$ update gaia.worker set version = new_version where name = worker_name $$;
-
 -- One worker, or all, are fenced, but their jobs are not rescued.
 create or replace function fixture.raise_epoch(steps int, worker_id bigint default null) returns void
 language sql as $$ update gaia.worker set epoch = epoch + steps where worker_id is null or id = worker_id $$;

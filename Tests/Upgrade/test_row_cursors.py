@@ -24,7 +24,7 @@ def digest(texts):
 
 
 def as_release_0_1_0_writes_it(cursor, path):
-    """Checks that this release would accept the cursor of a CSV file, and drops the digest of the content."""
+    """Checks that the cursor of a CSV file has the parts of that release, and drops the digest of the content."""
     options = [CSV, f"directory:{path.name}", "utf-8", ",", '"', "0", "true"]
     *parts, check = cursor.split("-")
     status = path.stat()

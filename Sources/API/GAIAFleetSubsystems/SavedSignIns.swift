@@ -24,17 +24,11 @@ struct SavedSignIns: SignInStore, Subsystem {
 
     func save(_ content: [UInt8], as name: String, origins: [String], seconds: Int) async throws -> String? {
         guard let key else { throw SignInKey.missing }
-        let stored = try await canEncrypt() ? key.seal(content, as: name) : content
+        let stored = key.seal(content, as: name)
         _ = try await execute(SQL.signInsRemoveExpired())
         return try await execute(
             SQL.signInSave(
                 name: name, origins: origins, seconds: Int64(seconds), content: stored, countMax: Self.countMax))
-    }
-
-    /// A worker of release 0.1.0 takes an encrypted sign-in for a missing one, and discards the job. So we wait until the last one is gone.
-    private func canEncrypt() async throws -> Bool {
-        let hasPlainReader = try await execute(SQL.signInsHavePlainReader())
-        return !hasPlainReader
     }
 
     private func execute<Answer>(_ query: PostgresQuery<Answer>) async throws -> Answer {
@@ -65,10 +59,9 @@ struct SavedSignIns: SignInStore, Subsystem {
         }
     }
 
-    /// Encrypts what was saved while workers of release 0.1.0 were running.
+    /// Encrypts the sign-ins that release 0.1.0 has saved.
     private func encryptPlain(with key: SignInKey) async throws {
         _ = try await execute(SQL.signInsRemoveExpired())
-        guard try await canEncrypt() else { return }
         for name in try await execute(SQL.signInsWithoutMark()) {
             guard let stored = try await execute(SQL.signInContent(name: name)), SignInKey.isPlain(stored) else {
                 continue

@@ -17,11 +17,6 @@ returning gaia.time_text(expires_at);
 delete from gaia.browser_sign_in
 where name in (select name from gaia.browser_sign_in where expires_at <= now() for update skip locked);
 
--- name: signInsHavePlainReader :one
--- Whether a worker that reads only format 1 can get browser jobs. One whose lease has just ended can come back, so it counts too.
-select exists (
-    select from gaia.worker where state <> 'gone' and mode = 'push' and version = '0.1.0' and 'browser' = any (subsystems));
-
 -- name: signInsWithoutMark :many
 -- An encrypted sign-in begins with the mark of its format.
 select name from gaia.browser_sign_in where substring(content for 10) <> '{"format":'::bytea;

@@ -10,11 +10,10 @@ import SubsystemKit
 ///  OFFSET-0CONTENT-ROW-LINE-CONTAINERS-VERSION-CHECK
 /// ```
 ///
-/// Workers of release 0.1.0 must accept it, so it can have no further part. They take the second part for the number from which
-/// their error messages count bytes. They write such a number there, which has no leading zero.
+/// A cursor of release 0.1.0 has the same parts, but its second part is a number without a leading zero, and not the content.
 ///
-/// A second zero before the content marks a ``RowPosition/Reading`` that is not literal. If that reading has found other columns, the
-/// check differs too, so that those workers refuse the cursor.
+/// A second zero before the content marks a ``RowPosition/Reading`` that is not literal. If that reading has found other columns,
+/// the check differs too.
 struct RowCursor: Sendable {
     /// Its offset is that in the file.
     let position: RowPosition

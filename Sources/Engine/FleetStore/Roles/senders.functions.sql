@@ -45,7 +45,8 @@ begin
         else array(select unnest(grants) from gaia.role_grants where pg_has_role(the_role, to_regrole(quote_ident(role)), 'usage')) end;
 end $$;
 
--- Until when processes of release 0.1.0 can have stored jobs: we allow a day for the rolling upgrade. Null if they never had this database.
+-- Until when a stored job can come from `gaia web` of release 0.1.0. Null if that release never had this database.
+-- It left its jobs in the broker's queues, and workers store those after the migration. We allow a day for that.
 create or replace function gaia.first_upgrade() returns timestamptz
 language sql stable as $$
     select min(applied_at) filter (where version > 1) + interval '1 day' from gaia.migration where name = 'engine' having min(version) = 1

@@ -144,7 +144,7 @@ struct QueueMover {
         var (hadConsumers, watch) = (true, UnsettledWatch())
         try await Task.sleep(for: Self.settleTime)
         while true {
-            // A process of the last release binds the queue again when it connects.
+            // A process that looked for a move just before ours began can bind the queue again.
             for binding in bindings { try await session.unbind(binding) }
             if let status = try await count(wanted.name) {
                 // A dispatcher must get all ordered jobs or none. It has no subscription for a moment each minute.

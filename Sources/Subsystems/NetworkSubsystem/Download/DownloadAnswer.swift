@@ -21,8 +21,7 @@ struct PartialState: Sendable, Equatable {
 /// Where the bytes came from, after redirects. A URL can have a secret, so only hashes are kept.
 struct SourceURL: Sendable, Equatable, Codable {
     private let whole: String
-    /// Workers of release 0.1.0 expect the hash of the URL without its query here, and resume if it matches. Another query can mean
-    /// another file, so we store the hash of the whole URL.
+    /// Nothing reads it, but the stored format has this member. Release 0.1.0 stored the hash of the URL without its query here.
     private let withoutQuery: String
     /// Of the header `Content-Encoding`, if there was one.
     private let encoding: String?
