@@ -79,7 +79,6 @@ struct OrderedService: Sendable {
         var subscription = AMQPSubscription(
             queue: FleetBroker.orderedQueue, prefetch: Self.prefetch, arguments: FleetBroker.ownConsumer)
         subscription.keepsOrder = true
-        subscription.arguments[QueueMove.awareConsumerArgument] = .bool(true)
         var topology = FleetBroker.topology(subsystems: [])
         topology.isBound = isRenewal
         let consumer = AMQPConsumer(

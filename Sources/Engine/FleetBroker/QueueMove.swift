@@ -32,9 +32,6 @@ package struct QueueMove: Sendable {
     /// hide all other parts of a move from a dispatcher.
     package static let orderedMark = FleetBroker.orderedQueue
 
-    /// A consumer of `gaia.ordered` has this argument if it keeps the order during a move.
-    package static let awareConsumerArgument = "gaia-moves"
-
     package init(of queue: String) { self.queue = queue }
 
     /// The queue that a message belongs to, also if it waits in `old` or `new`.

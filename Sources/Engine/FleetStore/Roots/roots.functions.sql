@@ -49,7 +49,6 @@ language sql stable as $$
 $$;
 
 -- For each root of the fleet, whether a worker with these reports can run its jobs. A worker without reports opens no roots, so it lacks none.
--- - state: 'unreadable' without a problem means that it waits for its proof. Programs of release 0.1.0 can read no other state.
 -- - lacks: null, or the root's name, or 'NAME:rw' if it cannot run the jobs that write there. See gaia.backlog.roots.
 create or replace function gaia.compare_roots(reports jsonb)
 returns table (name text, state text, lacks text, identity text, location text, problem text)
@@ -63,7 +62,8 @@ language sql stable as $$
     cross join lateral (
         select case when report.name is null then 'absent'
             when report.is_local then 'local'
-            when report.problem is not null or doubt = 'unproved' then 'unreadable'
+            when report.problem is not null then 'unreadable'
+            when doubt = 'unproved' then 'unproved'
             when report.identity is distinct from root.identity or doubt is not null then 'different'
             when root.is_writable and not report.is_writable then 'read-only'
             else 'same' end as state

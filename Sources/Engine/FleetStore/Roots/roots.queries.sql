@@ -7,7 +7,7 @@ select gaia.report_roots(@worker, @reports::text::jsonb)::text as nothing;
 -- returns: RootComparison
 -- null: lacks, term
 -- Only the keeper gets the term and the challenges.
-select name, case doubt when 'unproved' then doubt else compared.state end as state, compared.lacks, root.is_default,
+select name, compared.state, compared.lacks, root.is_default,
     doubt is not distinct from 'missed' as has_missed, case when is_keeper then root.term end as term,
     array(select challenge from gaia.current_proofs(root) where is_keeper order by challenge) as challenges,
     case when is_keeper then root.answered else '{}' end as answered
@@ -35,8 +35,7 @@ select name, identity, location, unsupported, since from gaia.root order by name
 -- returns: RootWorkers
 -- null: identity, location, problem
 -- Lists the live workers of each root, grouped by what they report.
-select compared.name as root,
-    case when compared.state = 'unreadable' and compared.problem is null then 'unproved' else compared.state end as state,
+select compared.name as root, compared.state,
     compared.identity, min(compared.location) as location, min(compared.problem) as problem,
     count(*) as count, (array_agg(worker.name order by worker.name))[:10] as names
 from gaia.worker, gaia.compare_roots(worker.roots) compared

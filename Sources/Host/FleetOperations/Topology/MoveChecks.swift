@@ -47,19 +47,15 @@ extension QueueMover {
 
     private func checkConsumers(_ status: AMQPQueueStatus) async throws {
         guard status.consumers > 0 else { return }
-        // The plugin lists a new consumer after some seconds.
+        // The plugin has the statistics of a new queue after some seconds.
         let end = ContinuousClock.now + min(update.patience, .seconds(30))
         var facts = try await inspector.facts(of: wanted.name)
-        while facts.reductions == nil || keepsOrder && facts.consumerArguments.isEmpty, .now < end {
+        while facts.reductions == nil, .now < end {
             try await Task.sleep(for: Self.settleTime)
             facts = try await inspector.facts(of: wanted.name)
         }
         if facts.reductions == nil {
             throw MoveRefusal("it has consumers, and the broker has no statistics of it; stop those processes")
-        }
-        let consumers = facts.consumerArguments
-        if keepsOrder, consumers.isEmpty || consumers.contains(where: { $0[QueueMove.awareConsumerArgument] == nil }) {
-            throw MoveRefusal("a consumer of release 0.1.0 would get its jobs out of order; stop the dispatchers first")
         }
     }
 

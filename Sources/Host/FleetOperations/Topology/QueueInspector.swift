@@ -18,9 +18,6 @@ struct QueueInspector {
         /// The work of the queue's process so far. It is measured together with `messages`.
         let reductions: Double?
         let effectivePolicyDefinition: JSONValue?
-        let consumerDetails: [JSONValue]?
-
-        var consumerArguments: [JSONValue] { consumerDetails?.compactMap { $0["arguments"] } ?? [] }
     }
 
     private struct Binding: Sendable, Decodable {
