@@ -11,7 +11,7 @@ import Foundation
 /// | a document | has no mark | is one JSON object with the member `"format": 2` |
 /// | a cursor | has no mark | begins with `/v2/` |
 ///
-/// Version 1 has no mark because release 0.1.0 writes none, and its workers can run beside ours.
+/// Version 1 has no mark because release 0.1.0 writes none.
 package enum StoredFormat {
     package static let version = 1
 

@@ -41,7 +41,8 @@ struct FolderOrderTests {
                 try #require(other == nil || other == folder, "two folders define gaia.\(name)")
             }
             stepRows.formUnion(
-                try Self.captures(#"function gaia\.(\w+)\([^$]*?\)\s+returns (?:setof )?gaia\.(?:job_)?steps?\b"#, in: sql))
+                try Self.captures(
+                    #"function gaia\.(\w+)\([^$]*?\)\s+returns (?:setof )?gaia\.(?:job_)?steps?\b"#, in: sql))
             // Functions run with a search_path that lacks the schema, so they must write it before each name.
             for name in try Self.captures(#"\bgaia\.(\w+)"#, in: sql) {
                 uses.insert(Use(name: name, folder: folder, path: path))
