@@ -64,7 +64,10 @@ from gaia.pick(
 -- null: options, producer
 -- not null: taken_at
 -- Returns the jobs that were picked for one request of a worker, in starting order.
-select entry.subsystem, entry.key, taken_at, job.type, payload, gaia.delivered_part(gaia.options_of(job))::text as options,
+select entry.subsystem, entry.key, taken_at, job.type, payload,
+    -- A delivery has no deadline, so we need not call gaia.options_of for each job.
+    gaia.delivered_part(jsonb_strip_nulls(
+        gaia.options_in_row(job) || (select options from gaia.attached_options(job.subsystem, job.key))))::text as options,
     case when starts_with(producer, 'cron ') then producer else coalesce(sender, producer) end as producer, claimed_at is null as is_new,
     greatest(0, date_part('epoch', now() - greatest(since, retried_at, due_at)) * 1000)::int8 as age_ms, was_abandoned
 from gaia.backlog entry, gaia.job_by_key(entry.subsystem, entry.key) job

@@ -43,6 +43,7 @@ begin
         array_agg(entry.epoch) as epochs, array_agg(owner.release) as releases, array_agg(entry.must_run_alone) as are_alone,
         array_agg(coalesce(declared.attempts_max, claim_taken.attempts_max, 10)) as attempts_max,
         array_agg(claim_taken.repeatable is not false and declared.repeatable is not false) as are_repeatable, sum(bytes) as bytes,
+        bool_or(job.state = 'running' and not is_own) as is_any_running,
         array_agg(job.key) filter (where case when needs_grants then
             strpos(concat(declared.schema, owner.types ->> entry.type), '"gaia-') > 0 end) as marked_keys
     into chosen
@@ -51,7 +52,8 @@ begin
     cross join lateral (
         select release, types from gaia.worker where id = entry.worker and epoch = entry.epoch and state <> 'gone' offset 0) owner
     cross join lateral (
-        select key, is_own, bytes, state <> 'running' and coalesce(sender, producer) ^@ any (array['gaia http ', 'sql ']) as needs_grants
+        select key, state, is_own, bytes,
+            state <> 'running' and coalesce(sender, producer) ^@ any (array['gaia http ', 'sql ']) as needs_grants
         from gaia.job, gaia.claim_bytes(job.subsystem, job.key, job.payload),
             lateral (select state = 'running' and worker = entry.worker and epoch = entry.epoch) claim (is_own)
         where job.ctid = given.place and (is_own or gaia.is_takeable(job))
@@ -67,8 +69,9 @@ begin
         end if;
     end if;
     started := array(
-        select key from gaia.claim_locked(
-            chosen.places, chosen.workers, chosen.epochs, chosen.releases, chosen.attempts_max, chosen.are_repeatable, chosen.are_alone)
+        select key from unnest(gaia.claim_locked(
+            chosen.places, chosen.workers, chosen.epochs, chosen.releases, chosen.attempts_max, chosen.are_repeatable, chosen.are_alone,
+            chosen.is_any_running))
         where state = 'running');
     if cardinality(started) = cardinality(chosen.keys) then
         return chosen.keys;

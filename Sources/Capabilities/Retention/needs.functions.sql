@@ -101,26 +101,22 @@ begin
     set kept_as = the_kept_as, kept_from = due + interval '10 seconds' * 2 ^ filed.reviews, reviews = least(filed.reviews + 1, 13);
 end $$;
 
--- We keep a run's jobs until all of them are old enough to delete. Marks those of these locked jobs that are old enough as `outlived`, and
--- returns their runs that must still stay.
-create or replace function gaia.mark_outlived(the_subsystem text, keys text[], the_kept_as text, key_span interval) returns text[]
-language plpgsql as $$
-declare
-    runs text[];
+-- We keep a run's jobs until all of them are old enough to delete. `places` are the rows in gaia.job_family of those of these locked jobs
+-- that have become old enough. `kept_runs` are the runs of old jobs that must still stay.
+create or replace function gaia.find_outlived(
+    the_subsystem text, keys text[], the_kept_as text, key_span interval, out places tid[], out kept_runs text[])
+language plpgsql stable as $$
 begin
-    with members as materialized (
+    with old as materialized (
         select family.* from unnest(keys) given, lateral (
             select ctid as place, key, run, outlived from gaia.job_family where key = given and subsystem = the_subsystem offset 0) family
-        where run is not null
-    ), marked as (
-        update gaia.job_family set outlived = true
-        where ctid = any (array(
-            select place from members, gaia.job_by_key(the_subsystem, members.key) job, gaia.kept_as(job)
-            where not outlived and state <> 'indeterminate' and finished_at < now() - key_span and kept_as = the_kept_as))
-        returning run
+        where run is not null and (outlived or (
+            select state <> 'indeterminate' and finished_at < now() - key_span and kept_as = the_kept_as
+            from gaia.job_by_key(the_subsystem, family.key) job, gaia.kept_as(job)))
     )
-    select array_agg(run) into runs from (select run from members where outlived union select run from marked) old;
-    return array(select run from unnest(runs) run where gaia.is_run_kept(run));
+    select array(select place from old where not outlived),
+        array(select run from old group by run having gaia.is_run_kept(run, array_agg(place)))
+    into places, kept_runs;
 end $$;
 
 -- Applies retention to locked jobs, and returns how many it deleted. Details go after `span`, rows after `key_span`. Each job's verdict:
@@ -132,7 +128,7 @@ create or replace function gaia.retain_jobs(the_subsystem text, keys text[], the
 returns integer
 language plpgsql as $$
 declare
-    kept_runs constant text[] := gaia.mark_outlived(the_subsystem, keys, the_kept_as, key_span);
+    old constant record := gaia.find_outlived(the_subsystem, keys, the_kept_as, key_span);
     verdicts record;
 begin
     with judged as materialized (
@@ -140,7 +136,7 @@ begin
             when state not in ('succeeded', 'discarded', 'cancelled') or finished_at >= now() - span or kept_as <> the_kept_as then 'early'
             when is_needed then 'needed'
             when finished_at >= now() - key_span then 'details'
-            when kept_runs <> '{}' and (select run = any (kept_runs) from gaia.job_family_of(the_subsystem, given))
+            when old.kept_runs <> '{}' and (select run = any (old.kept_runs) from gaia.job_family_of(the_subsystem, given))
                 then case when state = 'succeeded' and not details_removed then 'details' else 'needed' end
             when is_key_needed is not true then 'key'
             when details_removed then 'needed'
@@ -150,6 +146,10 @@ begin
     select array_agg(key) filter (where verdict = 'early') as early, array_agg(key) filter (where verdict = 'needed') as needed,
         array_agg(key) filter (where verdict = 'key') as keys, array_agg(key) filter (where verdict = 'details') as details
     into verdicts from judged;
+    -- Most old jobs are deleted at once, so we mark only those that stay.
+    if cardinality(verdicts.keys) is distinct from cardinality(keys) then
+        update gaia.job_family set outlived = true where ctid = any (old.places) and (key in (select unnest(verdicts.keys))) is not true;
+    end if;
     perform gaia.file_jobs(the_subsystem, verdicts.early), gaia.file_needed_jobs(the_subsystem, verdicts.needed, the_kept_as, span);
     perform gaia.remove_details(the_subsystem, verdicts.details), gaia.delete_jobs(the_subsystem, verdicts.keys);
     return coalesce(cardinality(verdicts.keys), 0);

@@ -1,5 +1,8 @@
 -- What retention answers when the door asks about a job: see Door.swift.
 
+create or replace function gaia.filing_of(the_subsystem text, the_key text) returns setof gaia.kept_job
+language sql stable as $$ select * from gaia.kept_job where key = the_key and subsystem = the_subsystem offset 0 $$;
+
 -- Corrects the time of a filed job if its new state has a different one, or if it has ended and no time runs for it yet.
 create or replace function gaia.refile_job(job gaia.job) returns void
 language plpgsql as $$
@@ -19,8 +22,7 @@ create or replace function gaia.refile_succeeded(subsystems text[], keys text[])
 language plpgsql set plan_cache_mode = force_generic_plan as $$
 begin
     perform gaia.file_jobs(filed.subsystem, array[filed.key])
-    from unnest(subsystems, keys) as given (subsystem, key),
-        lateral (select * from gaia.kept_job where key = given.key and subsystem = given.subsystem offset 0) filed
+    from unnest(subsystems, keys) as given (subsystem, key), gaia.filing_of(given.subsystem, given.key) filed
     where kept_from is null and (select state = 'succeeded' from gaia.job_by_key(filed.subsystem, filed.key));
 end $$;
 

@@ -97,6 +97,10 @@ language sql stable as $$
     where (step.state in ('waiting', 'again') or step.is_stopping) and (select is_called from gaia.job_family_of(the_subsystem, the_key))
 $$;
 
+-- Whether a step of another job has called this one. PostgreSQL inlines it.
+create or replace function gaia.has_callers(the_subsystem text, the_key text) returns table (has_callers boolean)
+language sql stable as $$ select exists (select from gaia.calls_of(the_subsystem, the_key)) $$;
+
 -- Wakes the callers of those of the given jobs that have succeeded.
 create or replace function gaia.wake_callers_of(subsystems text[], keys text[]) returns void
 language plpgsql set plan_cache_mode = force_generic_plan as $$

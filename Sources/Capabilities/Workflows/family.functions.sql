@@ -39,20 +39,26 @@ language sql stable as $$
     ) family, gaia.job_by_key(family.subsystem, family.key) child
 $$;
 
+-- Returns the request that cancels the jobs of a run, if it applies to this job. PostgreSQL inlines it.
+create or replace function gaia.cancellation_of_run(the_run text, is_cleanup boolean) returns table (reason text)
+language sql stable as $$
+    select reason from gaia.run_cancellation
+    where hash = gaia.text_hash(the_run) and lifted_at is null and (includes_cleanup or not is_cleanup) offset 0
+$$;
+
 -- Returns why the job's run was cancelled, or null if no cancellation applies to the job. `strict` skips the call for a job without a run.
 create or replace function gaia.run_cancel_reason(the_run text, is_cleanup boolean) returns text
 language plpgsql stable strict as $$
 begin
-    return (
-        select reason from gaia.run_cancellation
-        where hash = gaia.text_hash(the_run) and lifted_at is null and (includes_cleanup or not is_cleanup));
+    return (select reason from gaia.cancellation_of_run(the_run, is_cleanup));
 end $$;
 
 -- Whether any job of this run is still within its retention time. We check the newest job first, since its time is likely to end last.
-create or replace function gaia.is_run_kept(the_run text) returns boolean
+-- old_places: rows of gaia.job_family that count as outlived, although they are not marked.
+create or replace function gaia.is_run_kept(the_run text, old_places tid[]) returns boolean
 language plpgsql stable as $$
 begin
-    perform from gaia.job_family where run = the_run and not outlived order by created_at desc limit 1;
+    perform from gaia.job_family where run = the_run and not outlived and ctid <> all (old_places) order by created_at desc limit 1;
     return found;
 end $$;
 

@@ -3,16 +3,21 @@
 -- Stores the runs of new jobs. If a job's run is cancelled, we cannot cancel the job yet: this transaction may still make it a clean-up
 -- job, which must run anyway. So we ask the leader to decide after the commit.
 create or replace function gaia.store_families(jobs gaia.new_job[]) returns void
-language plpgsql set plan_cache_mode = force_generic_plan as $$
+language plpgsql as $$
+declare
+    is_any_cancelled boolean;
 begin
     with stored as (
         insert into gaia.job_family (subsystem, key, created_at, run)
         select subsystem, key, now(), options ->> 'run' from unnest(jobs) where options ? 'run'
-        returning subsystem, key, run
+        returning run
     )
-    insert into gaia.wake (subsystem, key)
-    select subsystem, key from stored
-    where case when gaia.run_cancel_reason(run, false) is not null then gaia.is_unfinished(subsystem, key) end;
+    select bool_or(exists (select from gaia.cancellation_of_run(stored.run, false))) into is_any_cancelled from stored;
+    if is_any_cancelled then
+        insert into gaia.wake (subsystem, key)
+        select subsystem, key from unnest(jobs)
+        where case when gaia.run_cancel_reason(options ->> 'run', false) is not null then gaia.is_unfinished(subsystem, key) end;
+    end if;
 end $$;
 
 create or replace function gaia.family_options(the_subsystem text, the_key text) returns table (options jsonb)

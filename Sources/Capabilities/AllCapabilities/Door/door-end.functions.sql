@@ -37,9 +37,14 @@ language sql as $$ select gaia.doubt_steps(running) $$;
 
 -- Workers have completed the attempts of these jobs. For most successes, gaia.state_changed is not called.
 create or replace function gaia.attempts_ended(subsystems text[], keys text[]) returns void
-language plpgsql as $$
+language plpgsql strict set plan_cache_mode = force_generic_plan as $$
 begin
-    perform gaia.wake_dependents_of(subsystems, keys), gaia.wake_callers_of(subsystems, keys), gaia.refile_succeeded(subsystems, keys);
+    -- Most batches concern nobody, and one statement finds that out for less than the calls would cost.
+    perform case when bool_or(exists (select from gaia.dependencies_on(given.subsystem || '/' || given.key)))
+            then gaia.wake_dependents_of(subsystems, keys) end,
+        case when bool_or(has_callers) then gaia.wake_callers_of(subsystems, keys) end,
+        case when bool_or(exists (select from gaia.filing_of(given.subsystem, given.key))) then gaia.refile_succeeded(subsystems, keys) end
+    from (select unnest(subsystems), unnest(keys)) given (subsystem, key), gaia.has_callers(given.subsystem, given.key);
 end $$;
 
 -- A job has ended, an attempt has ended without success, or a job that had ended runs again.

@@ -13,8 +13,8 @@ create or replace function gaia.terms_of_start(the_subsystem text, the_key text)
 returns table (refusal jsonb, cancel_reason text, lowest_token bigint, is_ending boolean, has_steps boolean, undo_reason text, run text)
 language sql stable as $$
     select case when steps.has_steps or steps.has_started_step then gaia.step_refusal(the_subsystem, the_key) end,
-        gaia.run_cancel_reason(family.run, family.is_cleanup), grouped.lowest_token, steps.ends_as is not null, steps.may_have_steps,
-        steps.undo_reason, family.run
+        (select reason from gaia.cancellation_of_run(family.run, family.is_cleanup)), grouped.lowest_token, steps.ends_as is not null,
+        steps.may_have_steps, steps.undo_reason, family.run
     from gaia.step_summary(the_subsystem, the_key) steps, gaia.job_family_of(the_subsystem, the_key) family,
         gaia.lowest_group_token(the_subsystem, the_key) grouped
 $$;

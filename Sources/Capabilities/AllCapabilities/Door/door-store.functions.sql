@@ -8,7 +8,10 @@ begin
     if options ? 'run' then
         perform gaia.check_run_option(options);
     end if;
-    return gaia.checked_order(options);
+    if options ?| '{priority,group,group_failure,debounce_ms,debounce_max_ms}' then
+        return gaia.checked_order(options);
+    end if;
+    return options;
 end $$;
 
 -- Whether a subsystem can honour these options of a new job.

@@ -39,7 +39,7 @@ begin
         when stored.erased and (stored.payload = '{}' or gaia.why_ended(stored.state, stored.errors) = 'erased') then 'erased'
         when gaia.why_ended(stored.state, stored.errors) = 'withdrawn' then 'withdrawn'
         when stored.details_removed then 'details-removed'
-        when family.outlived and not gaia.is_run_kept(family.run) then 'outlived'
+        when family.outlived and not gaia.is_run_kept(family.run, '{}') then 'outlived'
         when family.run is distinct from lifted_run and not is_ending
             and gaia.run_cancel_reason(family.run, family.is_cleanup) is not null then 'run-cancelled'
         when is_named then null

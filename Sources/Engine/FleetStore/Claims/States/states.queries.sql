@@ -59,16 +59,19 @@ select subsystem, key, attempt, attempts_max, token, gaia.to_ms(deadline_at - no
 from (
     select array_agg(gaia.new_job(
             subsystem, key, type, payload, options::jsonb, 'queued', producer, queued_at => gaia.publish_time(published_at))) as jobs,
-        array_agg(attempts_max) as type_attempts, array_agg(repeatable) as are_repeatable, array_agg(lost_token) as lost_tokens
-    from unnest(
-        @subsystems::text[], @keys::text[], @types::text[], @payloads::text[], @options::text[], @producers::text[], @attempts_max::int4[],
-        @repeatable::bool[], @published_ats::timestamptz[], @lost_tokens::int8[]
+        array_agg(attempts_max) as type_attempts, array_agg(repeatable) as are_repeatable, array_agg(lost_token) as lost_tokens,
+        bool_and(exists (select from gaia.job_by_key(given.subsystem, given.key))) as are_all_stored
+    from (
+        select unnest(@subsystems::text[]), unnest(@keys::text[]), unnest(@types::text[]), unnest(@payloads::text[]),
+            unnest(@options::text[]), unnest(@producers::text[]), unnest(@attempts_max::int4[]), unnest(@repeatable::bool[]),
+            unnest(@published_ats::timestamptz[]), unnest(@lost_tokens::int8[])
+        order by 1, 2
     ) as given (subsystem, key, type, payload, options, producer, attempts_max, repeatable, published_at, lost_token)
     where exists (select from gaia.worker where id = @worker and epoch = @epoch and state <> 'gone')
       -- Skip paused jobs, since the worker may not know of the pause yet. A batch that repeats lost claims ignores all pauses.
       and (not (select exists (select from gaia.pause)) or cardinality(array_remove(@lost_tokens, null)) > 0
         or not exists (select from gaia.pause where scope in ('*', given.subsystem, given.type)))
-) arrived, gaia.claim_arrivals(@worker, @epoch, jobs, type_attempts, are_repeatable, lost_tokens);
+) arrived, unnest(gaia.claim_arrivals(@worker, @epoch, jobs, type_attempts, are_repeatable, lost_tokens, are_all_stored));
 
 -- name: succeed :many
 -- returns: CompletedJob
@@ -94,20 +97,18 @@ returning job.subsystem, job.key, job.attempt, job.finished_at;
 -- row for it. We also schedule the next attempts, and tell the capabilities about the jobs that are not plain.
 -- @delays_ms: null for a wait in a step. @needs_started_step: the outcome applies only if an at-most-once step is unfinished. An earlier
 -- statement must then have locked the job, or we could miss a step that was stored while we waited for the lock.
-with outcome as (
-    select * from unnest(
-        @subsystems::text[], @keys::text[], @tokens::int8[], @states::text[], @outputs::text[], @errors::text[], @delays_ms::int8[],
-        @spends_attempt::bool[], @workers::int8[], @epochs::int4[], @needs_started_step::bool[]
-    ) as given (subsystem, key, token, state, output, error, delay_ms, spends_attempt, worker, epoch, needs_started_step)
-    order by subsystem, key
+with outcome (subsystem, key, token, state, output, error, delay_ms, spends_attempt, worker, epoch, needs_started_step) as (
+    select unnest(@subsystems::text[]), unnest(@keys::text[]), unnest(@tokens::int8[]), unnest(@states::text[]), unnest(@outputs::text[]),
+        unnest(@errors::text[]), unnest(@delays_ms::int8[]), unnest(@spends_attempt::bool[]), unnest(@workers::int8[]),
+        unnest(@epochs::int4[]), unnest(@needs_started_step::bool[])
+    order by 1, 2
 ), settled as (
     update gaia.job
     set state = outcome.state,
         output = gaia.screened_output(job, outcome.output),
         progress = case when job.erased then job.progress - 'note' else job.progress end,
-        errors = gaia.screened_errors(job, case when outcome.error is null then job.errors
-            else gaia.with_error(job.errors, outcome.error::jsonb
-                || jsonb_build_object('at', gaia.time_text(now())) || gaia.claim_note(job.claimed_at, job.release)) end),
+        errors = case when outcome.error is null and not job.erased then job.errors
+            else gaia.errors_after_attempt(job, outcome.error) end,
         attempt = job.attempt - case when outcome.spends_attempt then 0 else 1 end,
         -- 'queued' means that the worker hands the job back. If this claim set aged_from, we clear it, and the next claim sets it again.
         aged_from = case when outcome.state = 'queued' then nullif(job.aged_from, job.claimed_at) else job.aged_from end,
@@ -119,19 +120,12 @@ with outcome as (
     where (job.subsystem, job.key, job.token, job.worker, job.epoch, job.state)
         = (outcome.subsystem, outcome.key, outcome.token, outcome.worker, outcome.epoch, 'running')
       and case when outcome.needs_started_step then gaia.interruption_of(job) is not null else true end
-    returning job.subsystem, job.key, job.state, job.attempt, job.not_before, job.finished_at, job.is_plain
-), next_attempts as (
-    insert into gaia.scheduled_job (subsystem, key, due_at, reason)
-    select subsystem, key, not_before, 'retry' from settled where state in ('retrying', 'scheduled')
-    order by subsystem, key
-    on conflict (subsystem, key) do update set due_at = excluded.due_at, reason = 'retry', worker = null, epoch = null
-), handed_back as (
-    -- A worker acknowledges the message of a long job early, and leaves a 'recheck' row in its place. If it then hands the job back, it has
-    -- no message to return. So we make that row due, and the leader publishes a new message.
-    update gaia.scheduled_job set due_at = now()
-    where key = any (array(select key from settled where state = 'queued')) and reason = 'recheck'
-      and (subsystem, key) in (select subsystem, key from settled where state = 'queued')
+    returning job.subsystem, job.key, job.attempt, job.finished_at, job.is_plain
 )
-select subsystem, key, attempt, finished_at,
-    (select gaia.attempts_ended(array_agg(subsystem), array_agg(key))::text from settled where not is_plain having count(*) > 0) as _told
+select subsystem, key, attempt, finished_at, (
+    select concat(
+        gaia.attempts_ended(array_agg(subsystem) filter (where not is_plain), array_agg(key) filter (where not is_plain)),
+        gaia.schedule_next_attempts(
+            array_agg(subsystem) filter (where finished_at is null), array_agg(key) filter (where finished_at is null)))
+    from settled) as _told
 from settled;

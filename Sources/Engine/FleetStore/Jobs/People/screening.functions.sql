@@ -3,20 +3,13 @@
 -- A job that is for other people too can still run. A job that is only for erased people is cancelled, even if it has failed, so that
 -- nobody can retry it. Only a succeeded job keeps its state. An erased job is never plain, because `SQL.succeed` does not screen outputs.
 
--- Returns new jobs as they may be stored, in the same order.
-create or replace function gaia.screen_new_jobs(jobs gaia.new_job[]) returns gaia.new_job[]
+-- Returns new jobs as they may be stored, in the same order. `ids` are their subjects, and `declared_types` those of their types that
+-- are in gaia.person_field. If both are null, there is nothing to screen.
+create or replace function gaia.screen_new_jobs(jobs gaia.new_job[], ids text[], declared_types text[]) returns gaia.new_job[]
 language plpgsql as $$
-declare
-    ids pg_catalog.text[];
-    declared_types pg_catalog.text[];
 begin
-    select array_agg(options ->> 'subject') filter (where options ? 'subject'),
-        array_agg(type) filter (where exists (select from gaia.person_field where type = job.type))
-    into ids, declared_types from unnest(jobs) job;
     if declared_types is not null then
         ids := ids || array(select unnest(gaia.people_in(type, payload)) from unnest(jobs) where type = any (declared_types));
-    elsif ids is null then
-        return jobs;
     end if;
     if cardinality(ids) > 1 then
         ids := array(select distinct unnest(ids));

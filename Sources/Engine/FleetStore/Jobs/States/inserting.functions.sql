@@ -25,13 +25,19 @@ language sql immutable as $$
     select options - '{reply_to,correlation_id,subject,traceparent,headers,max_attempts,backoff}'::text[]
 $$;
 
+-- Returns the options that are in gaia.job, with a null for each that the job does not have.
+create or replace function gaia.options_in_row(job gaia.job) returns jsonb
+language sql stable as $$
+    select jsonb_build_object(
+        'reply_to', job.reply_to, 'correlation_id', job.correlation_id, 'subject', job.subject, 'traceparent', job.traceparent,
+        'headers', job.headers, 'max_attempts', nullif(job.attempts_max, 0), 'backoff', job.backoff)
+$$;
+
 -- Returns the options of a stored job, or null if it has none. `max_attempts` is the type's default once a worker has claimed the job.
 create or replace function gaia.options_of(job gaia.job) returns jsonb
 language sql stable as $$
-    select nullif(jsonb_strip_nulls(jsonb_build_object(
-        'reply_to', job.reply_to, 'correlation_id', job.correlation_id, 'subject', job.subject, 'traceparent', job.traceparent,
-        'headers', job.headers, 'max_attempts', nullif(job.attempts_max, 0), 'backoff', job.backoff
-    ) || case when job.is_plain then '{}' else gaia.options_beside(job.subsystem, job.key, job.claimed_at, job.started_at) end), '{}')
+    select nullif(jsonb_strip_nulls(gaia.options_in_row(job)
+        || case when job.is_plain then '{}' else gaia.options_beside(job.subsystem, job.key, job.claimed_at, job.started_at) end), '{}')
 $$;
 
 -- Returns the options that are in other tables. The times are the job's.
@@ -48,33 +54,28 @@ begin
         from gaia.attached_options(the_subsystem, the_key) attached);
 end $$;
 
--- Gives jobs that were just inserted their rows in other tables.
-create or replace function gaia.store_attached(jobs gaia.new_job[]) returns void
-language plpgsql set plan_cache_mode = force_generic_plan as $$
-declare
-    some_job pg_catalog.record;
+-- Gives jobs that were just inserted their rows in other tables. `names` has at least their attached options.
+-- is_noted, names_people: false if that holds for none of the jobs.
+create or replace function gaia.store_attached(jobs gaia.new_job[], names text[], is_noted boolean, names_people boolean) returns void
+language plpgsql as $$
 begin
-    select array(select distinct jsonb_object_keys(gaia.attached_part(options)) from unnest(jobs)) as options,
-        bool_or(erased or exists (select from gaia.person_field where type = job.type offset 0)) as names_people,
-        bool_or(exists (select from gaia.noted_key where hash = gaia.key_hash(subsystem, key) offset 0)) as is_noted
-    into some_job from unnest(jobs) job;
-    if some_job.options && '{deadline_ms,expires_at}' then
+    if names && '{deadline_ms,expires_at}' then
         insert into gaia.job_deadline (subsystem, key, deadline, expires_at, start_by)
         select subsystem, key, gaia.from_ms((options -> 'deadline_ms')::float8), expiry, expiry
         from unnest(jobs), lateral (select (options ->> 'expires_at')::timestamptz) given (expiry)
         where options ?| '{deadline_ms,expires_at}';
     end if;
-    if some_job.is_noted then
+    if is_noted then
         insert into gaia.job_revision (subsystem, key, revisions)
         select subsystem, key, jsonb_build_object('/', revision)
         from unnest(jobs), lateral (select revision from gaia.noted_key where hash = gaia.key_hash(subsystem, key) offset 0) noted
         where revision is not null;
     end if;
-    if some_job.names_people then
+    if names_people then
         perform gaia.note_new_people(jobs);
     end if;
-    if some_job.options <> '{}' then
-        perform gaia.attach_options(jobs, some_job.options);
+    if names <> '{}' then
+        perform gaia.attach_options(jobs, names);
     end if;
 end $$;
 
@@ -87,9 +88,16 @@ returns table (subsystem text, key text, not_before timestamptz, finished_at tim
 language plpgsql strict rows 10 set plan_cache_mode = force_generic_plan as $$
 #variable_conflict use_column
 declare
+    sent pg_catalog.record;
     made pg_catalog.record;
 begin
-    jobs := gaia.screen_new_jobs(jobs);
+    select array_agg(options ->> 'subject') filter (where options ? 'subject') as subjects,
+        array_agg(type) filter (where exists (select from gaia.person_field where type = job.type offset 0)) as declared_types,
+        array(select jsonb_object_keys(gaia.attached_part((unnest(jobs)).options))) as names
+    into sent from unnest(jobs) job;
+    if sent.subjects is not null or sent.declared_types is not null then
+        jobs := gaia.screen_new_jobs(jobs, sent.subjects, sent.declared_types);
+    end if;
     with inserted as (
         insert into gaia.job (
             subsystem, key, type, payload, producer, sender, state, not_before, queued_at, is_normalised, erased,
@@ -105,22 +113,26 @@ begin
         where not (locks_stored and exists (
             select from gaia.job stored where stored.subsystem = given.subsystem and stored.key = given.key for no key update))
         on conflict do nothing
-        returning subsystem, key, type, not_before, finished_at, is_plain
+        returning subsystem, key, type, not_before, finished_at, is_plain, erased
     ), listed as (
         insert into gaia.job_batch (is_single, created_at, hash, subsystem, type, keys)
         select cardinality(keys) = 1, now(), gaia.key_hash(subsystem, keys[1]), subsystem, type, keys
         from (select subsystem, type, array_agg(key) as keys from inserted group by subsystem, type) batch
     )
     select array_agg(subsystem) as subsystems, array_agg(key) as keys, array_agg(not_before) as starts, array_agg(finished_at) as ends,
-        case when not bool_and(is_plain) then array(
-            select distinct on (subsystem, key) job from (select unnest(jobs), generate_subscripts(jobs, 1)) given (job, ordinality),
-                lateral (select (job).subsystem, (job).key) named
-            -- With `is true`, PostgreSQL uses a hash table. A join could take quadratic time.
-            where ((subsystem, key) in (select subsystem, key from inserted where not is_plain)) is true
-            order by subsystem, key, ordinality) end as attached
+        array_agg(subsystem || '/' || key) filter (where not is_plain) as attached, bool_or(erased) as is_erased,
+        bool_or(not is_plain and exists (select from gaia.noted_key where hash = gaia.key_hash(subsystem, key) offset 0)) as is_noted
     into made from inserted;
     if made.attached is not null then
-        perform gaia.store_attached(made.attached);
+        if cardinality(made.attached) < cardinality(jobs) then
+            jobs := array(
+                select distinct on (subsystem, key) job from (select unnest(jobs), generate_subscripts(jobs, 1)) given (job, ordinality),
+                    lateral (select (job).subsystem, (job).key) named
+                -- With `is true`, PostgreSQL uses a hash table. A join could take quadratic time.
+                where (subsystem || '/' || key in (select unnest(made.attached))) is true
+                order by subsystem, key, ordinality);
+        end if;
+        perform gaia.store_attached(jobs, sent.names, made.is_noted, made.is_erased or sent.declared_types is not null);
     end if;
-    return query select * from unnest(made.subsystems, made.keys, made.starts, made.ends);
+    return query select unnest(made.subsystems), unnest(made.keys), unnest(made.starts), unnest(made.ends);
 end $$;
