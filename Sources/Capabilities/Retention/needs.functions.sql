@@ -84,7 +84,7 @@ begin
     perform gaia.attach(array_fill(the_subsystem, array[cardinality(keys)]), keys);
     insert into gaia.kept_job (subsystem, key, type, kept_as, kept_from)
     select subsystem, key, type, kept_as, case when state <> 'indeterminate' then finished_at end
-    from unnest(keys) given, gaia.job_by_key(the_subsystem, given) job, gaia.kept_as(job)
+    from (select distinct unnest(keys)) listed (given), gaia.job_by_key(the_subsystem, given) job, gaia.kept_as(job)
     on conflict (key, subsystem) do update set kept_as = excluded.kept_as, kept_from = excluded.kept_from, reviews = 0;
 end $$;
 
@@ -96,7 +96,8 @@ declare
 begin
     perform gaia.attach(array_fill(the_subsystem, array[cardinality(keys)]), keys);
     insert into gaia.kept_job as filed (subsystem, key, type, kept_as, kept_from, reviews)
-    select subsystem, key, type, the_kept_as, due + interval '10 seconds', 1 from unnest(keys) given, gaia.job_by_key(the_subsystem, given)
+    select subsystem, key, type, the_kept_as, due + interval '10 seconds', 1
+    from (select distinct unnest(keys)) listed (given), gaia.job_by_key(the_subsystem, given)
     on conflict (key, subsystem) do update
     set kept_as = the_kept_as, kept_from = due + interval '10 seconds' * 2 ^ filed.reviews, reviews = least(filed.reviews + 1, 13);
 end $$;

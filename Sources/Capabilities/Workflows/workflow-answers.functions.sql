@@ -20,6 +20,12 @@ begin
     end if;
 end $$;
 
+create or replace function gaia.names_cancelled_run(options text[]) returns boolean
+language plpgsql stable as $$
+begin
+    return exists (select from unnest(options) given, gaia.cancellation_of_run(given::jsonb ->> 'run', false));
+end $$;
+
 create or replace function gaia.family_options(the_subsystem text, the_key text) returns table (options jsonb)
 language sql stable as $$ select jsonb_build_object('run', run) from gaia.job_family_of(the_subsystem, the_key) $$;
 

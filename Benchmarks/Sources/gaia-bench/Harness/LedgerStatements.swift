@@ -137,6 +137,7 @@ extension FleetStore {
             Self.claimAndCompleteSQL.claim,
             [
                 "\(id)", "\(epoch)", "'{\(type),gaia,*}'::text[]", repeated("'gaia'::text"), "$1::text[]", nothing,
+                nothing,
                 repeated("'\(type)'::text"), repeated("'{}'::text"), nothing, nothing, nothing, nothing, nothing,
                 repeated("10::int4"), repeated("true"), nothing, repeated("now()"),
             ])

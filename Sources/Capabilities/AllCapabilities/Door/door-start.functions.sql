@@ -6,6 +6,10 @@ create or replace function gaia.can_start(the_subsystem text, the_key text, the_
 returns table (is_allowed boolean)
 language sql stable as $$ select * from gaia.backlog_allows(the_subsystem, the_key, the_worker, the_epoch) $$;
 
+-- Whether new jobs with these options can start as they arrive. Each element is JSON, or null.
+create or replace function gaia.can_start_new(options text[]) returns boolean
+language sql stable as $$ select not gaia.names_cancelled_run(options) $$;
+
 -- What a claim must know.
 -- - refusal: the error that makes the job indeterminate instead. cancel_reason: why it is cancelled, although no request names it.
 -- - lowest_token: its claim needs at least this token. is_ending: its end is decided, so it gets no new deadline.

@@ -31,11 +31,11 @@ package struct ClaimRequest: Sendable {
     var isStored: Bool
 
     /// Whether `SQL.claimNew` can store all its options, and is likely to claim it.
-    fileprivate var isPlain: Bool {
+    fileprivate var takesShortWay: Bool {
         if isStored { return false }
         var others = job.options
         (others.replyTo, others.correlationID, others.subject, others.headers) = (nil, nil, nil, [:])
-        (others.attemptsMax, others.backoff) = (nil, nil)
+        (others.attemptsMax, others.backoff, others.run) = (nil, nil, nil)
         if others.priority == 0 { others.priority = nil }
         return others == JobOptions()
     }
@@ -149,7 +149,7 @@ extension FleetStore {
     func claimByPayloadText(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer] {
         if requests.isEmpty { return [] }
         var answers =
-            requests.allSatisfy(\.isPlain) ? try await claimNew(requests, by: owner) : requests.map { _ in nil }
+            requests.allSatisfy(\.takesShortWay) ? try await claimNew(requests, by: owner) : requests.map { _ in nil }
         func answerRest(_ ask: ([ClaimRequest]) async throws -> [ClaimAnswer?]) async throws {
             let open = answers.indices.filter { answers[$0] == nil }
             if open.isEmpty { return }
@@ -172,6 +172,7 @@ extension FleetStore {
             .claimed(
                 Ownership(
                     token: row.token, attempt: 1, attemptsMax: request.attemptsMax, remaining: nil,
+                    run: request.job.run,
                     wait: row.waitUs.map { .microseconds($0) }, headers: request.job.headers, place: row.place))
         }
     }
@@ -185,6 +186,7 @@ extension FleetStore {
         return SQL.claimNew(
             worker: owner.worker, epoch: owner.epoch, scopes: Array(Set(types).union(subsystems)) + ["*"],
             subsystems: subsystems, keys: requests.map { $0.job.key }, subjects: column { $0.job.subject },
+            options: column { $0.job.run == nil ? nil : $0.storedOptions },
             types: types, payloads: requests.map { $0.payload }, replyTos: column { $0.job.replyTo },
             correlationIDs: column { $0.job.correlationID }, traceparents: column { $0.job.traceparent },
             headers: column { JobHeaders.text($0.job.headers) }, producers: column { $0.job.producer },

@@ -1,9 +1,21 @@
 -- The general claim: what it writes into a stored job, and how a batch of messages gets there. If a job has lost its worker,
--- rescue.functions.sql applies first. `SQL.claimNew` is the short claim, and must write the same into a new plain job.
+-- rescue.functions.sql applies first. `SQL.claimNew` is the short claim, and must write the same into a new job.
 -- The last two functions are the rare parts of the general completion.
 --
 -- PostgreSQL sets up the whole plan of a statement for each batch, and most batches are small. So whatever few jobs need is in a PL/pgSQL
 -- function or a statement of its own, which costs nothing until it runs.
+
+-- Stores the options of the jobs that `SQL.claimNew` has just inserted, which `claimed` lists as SUBSYSTEM/KEY. It always returns true.
+create or replace function gaia.attach_claimed(subsystems text[], keys text[], options text[], claimed text[]) returns boolean
+language plpgsql as $$
+begin
+    perform gaia.attach_options(array_agg(gaia.new_job(subsystem, key, null, null, its_options::jsonb, 'running')), '{run}')
+    from (select unnest(subsystems), unnest(keys), unnest(options)) given (subsystem, key, its_options)
+    -- With `is true`, PostgreSQL uses a hash table. A join could take quadratic time.
+    where its_options is not null and (subsystem || '/' || key in (select unnest(claimed))) is true
+    having count(*) > 0;
+    return true;
+end $$;
 
 -- What the claim of a job must know from other tables. `obstacle` is the error that says why the job must not run, or null.
 -- `deadline` is null unless it is still to start. Keep this function one stable SQL statement, so that PostgreSQL can inline it.

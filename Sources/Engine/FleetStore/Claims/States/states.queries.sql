@@ -5,10 +5,11 @@
 -- Whatever they leave undone takes the general way: `claim` and `complete`.
 
 -- name: claimNew :many
--- null: @reply_tos[], @correlation_ids[], @subjects[], @traceparents[], @headers[], @producers[], @backoffs[], @published_ats[], wait_us
--- Stores and claims new plain jobs, and skips those that are stored already. It claims nothing if any job is paused, has a noted key,
--- can name people in its payload, or is for an erased person. An array without any value can be empty.
--- @scopes: the types and subsystems of the jobs, and '*'. `place` is the job's ctid, for `SQL.succeed`.
+-- null: @reply_tos[], @correlation_ids[], @subjects[], @traceparents[], @headers[], @producers[], @backoffs[], @published_ats[]
+-- null: @options[], place, wait_us
+-- Stores and claims new jobs that nothing can stop, and skips those that are stored already. It claims nothing if any job is paused, has a
+-- noted key, can name people in its payload, is for an erased person, or is in a cancelled run. An array without any value can be empty.
+-- @scopes: the types and subsystems of the jobs, and '*'. @options: null for a plain job. `place` is its ctid, for `SQL.succeed`.
 with claimer as materialized (
     select release, greatest(1, (select token from gaia.current_floor)) as token
     from gaia.worker
@@ -18,32 +19,35 @@ with claimer as materialized (
       and not exists (
         select from gaia.noted_key where hash = any (array(select gaia.key_hash(unnest(@subsystems::text[]), unnest(@keys::text[])))))
       and (cardinality(@subjects::text[]) = 0 or gaia.erased_among(array(select distinct unnest(@subjects))) = '{}')
+      and (cardinality(@options::text[]) = 0 or gaia.can_start_new(@options))
 ), claimed as (
     insert into gaia.job (
         subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, headers, producer, attempts_max, repeatable, backoff,
         is_plain, state, attempt, token, worker, epoch, release, queued_at, claimed_at, started_at, aged_from)
     select subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, headers::jsonb, producer, attempts_max,
-        repeatable, backoff, true, 'running', 1, (select token from claimer), @worker, @epoch, (select release from claimer),
+        repeatable, backoff, options is null, 'running', 1, (select token from claimer), @worker, @epoch, (select release from claimer),
         gaia.publish_time(published_at), now(), now(), now()
     -- In `from`, each unnest would first copy its array into a table.
     from (
         select unnest(@subsystems), unnest(@keys), unnest(@types::text[]), unnest(@payloads::text[]), unnest(@reply_tos::text[]),
             unnest(@correlation_ids::text[]), unnest(@subjects), unnest(@traceparents::text[]), unnest(@headers::text[]),
             unnest(@producers::text[]), unnest(@attempts_max::int4[]), unnest(@repeatable::bool[]), unnest(@backoffs::text[]),
-            unnest(@published_ats::timestamptz[])
+            unnest(@published_ats::timestamptz[]), unnest(@options)
         where exists (select from claimer)
         order by 1, 2
     ) as arrived (
         subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, headers, producer, attempts_max, repeatable, backoff,
-        published_at)
+        published_at, options)
     on conflict do nothing
-    returning subsystem, key, type, token, ctid, queued_at
+    returning subsystem, key, type, token, case when is_plain then ctid::text end as place, queued_at
 ), listed as (
     insert into gaia.job_batch (is_single, created_at, hash, subsystem, type, keys)
     select cardinality(keys) = 1, now(), gaia.key_hash(subsystem, keys[1]), subsystem, type, keys
     from (select subsystem, type, array_agg(key) as keys from claimed group by subsystem, type) batch
 )
-select subsystem, key, token, ctid::text as place, gaia.first_wait(now(), queued_at, now(), now()) as wait_us from claimed;
+select subsystem, key, token, place, gaia.first_wait(now(), queued_at, now(), now()) as wait_us from claimed
+where cardinality(@options) = 0
+    or (select gaia.attach_claimed(@subsystems, @keys, @options, array(select subsystem || '/' || key from claimed)));
 
 -- name: claim :many
 -- null: @options[], @producers[], @published_ats[], @lost_tokens[], deadline_ms, finished_at, error, run, headers, wait_us, revisions
