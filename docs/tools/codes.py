@@ -41,10 +41,8 @@ def job_codes() -> set[str]:
     codes |= set(find(r"'(undo\.\w+)'", "winding.functions.sql"))
     codes |= set(find(r'code\.isEmpty \? "(\w+)"', "JobFailure.swift"))
     codes |= set(find(r"'code', '([\w.-]*\w)',", "*.sql"))
-    codes |= set(find(r"new_error\('\w+', '([\w.-]+)'", "*.sql"))
+    codes |= set(find(r"new_error\(\s*'\w+', '([\w.-]+)'", "*.sql"))
     codes |= set(find(r"(?:refuse_task\(\s*[\w.]+|cancel_at_once\(.*'), '([a-z.-]+)'", "*.sql"))
-    for choice in find(r"(?s)'code', case (.*?) end", "*.sql"):
-        codes |= set(re.findall(r"(?:then|else) '([\w.-]+)'", choice))
     return codes
 
 

@@ -50,7 +50,7 @@ def declarations(file: str, text: str) -> Iterator[tuple[str, str, list[str], st
             for call in calls:
                 given = enclosed(text, call.end())
                 yield re.sub(r"\\\(\w+\)|^name$", call[1], name), kind, labels(given, text, call.start()), sentence(given, text)
-    for match in LISTED.finditer(text) if re.search(r"MetricSample\(|record\.measured\(", text) else []:
+    for match in LISTED.finditer(text) if re.search(r"MetricSample\(|record\.measured\(|report\(gauges", text) else []:
         name, help = match.groups()
         if name.startswith("gaia_"):
             yield name, "gauge", ["subsystem"], help
