@@ -147,7 +147,7 @@ def test_a_migration_protects_new_functions_and_repairs_lost_privileges() -> Non
 def test_a_function_that_can_run_as_the_owner_declares_no_type_that_a_caller_can_replace(ledger: Ledger) -> None:
     """We hide each of PostgreSQL's types behind an unfinished one. A function that uses such a type then does not compile."""
     functions = ledger.sql(f"select name from ({AS_OWNER}) f where lanname = 'plpgsql' and prorettype <> 'trigger'::regtype")
-    assert "gaia.enqueue_known" in functions
+    assert "gaia.enqueue_job" in functions
     types = ledger.sql("select typname from pg_type where typnamespace = 'pg_catalog'::regnamespace and typname !~ '^_'")
     flaws = []
     with psycopg.connect(ledger.url) as connection, connection.transaction(force_rollback=True):
