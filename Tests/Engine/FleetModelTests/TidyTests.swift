@@ -140,6 +140,8 @@ struct TidyTests {
             let text = try String(contentsOfFile: "\(folder)/\(path)", encoding: .utf8).lowercased()
             // The list of common words in error messages has the one of "Bad Gateway".
             let words = words.filter { !(path.hasSuffix("/patterns.functions.sql") && $0 == "gateway") }
+                // It must drop the views that older features had on the columns that it removes.
+                .filter { !(path.hasSuffix("/migration-10-narrow-jobs.sql") && $0 == "gaia.pull_") }
             text.withCString { text in
                 for word in words where strstr(text, word) != nil {
                     Issue.record("\(group)/\(path) contains '\(word)'. Move that code to the feature.")

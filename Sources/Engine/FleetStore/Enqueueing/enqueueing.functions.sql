@@ -30,7 +30,7 @@ begin
 end $$;
 
 -- Enqueues a feature's own job, whose type the fleet need not know yet.
---   select gaia.enqueue_known('usability.review.v1', '{}', 'review-7', options => '{"backoff": "fixed 10s"}');
+--   select gaia.enqueue_known('notes.review.v1', '{}', 'review-7', options => '{"backoff": "fixed 10s"}');
 create or replace function gaia.enqueue_known(type text, payload jsonb, key text, delay interval default '0', options jsonb default '{}')
 returns text
 language plpgsql as $$
