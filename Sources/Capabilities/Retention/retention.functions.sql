@@ -11,7 +11,7 @@ create or replace function gaia.retention_slack(span interval) returns interval
 language sql immutable as $$ select least(span / 2, '30 seconds') $$;
 
 -- Returns the values of gaia.job_batch.kept_as that we visit for one of a type's retention times.
--- - 'details': we have not visited the row. Its jobs can be discarded, and that time can be the shortest.
+-- - 'details': the row is unchecked. It can have discarded jobs, whose retention time can be the shortest.
 -- - 'checked': its jobs have succeeded, and still have their details.
 -- - 'succeeded': its jobs have lost their details.
 create or replace function gaia.batches_for(the_kept_as text) returns text[]

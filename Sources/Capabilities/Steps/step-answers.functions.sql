@@ -42,7 +42,7 @@ begin
     return (select steps > 0 from gaia.job_steps_of(the_subsystem, the_key));
 end $$;
 
--- Whether a job has failed or was interrupted in a step, and keeps something that it must undo if it is given up.
+-- Whether a job has failed or was interrupted in a step, and must run undos if an operator cancels it.
 create or replace function gaia.has_failed_with_undos(job gaia.job) returns boolean
 language plpgsql stable as $$
 begin

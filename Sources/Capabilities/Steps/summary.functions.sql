@@ -12,14 +12,14 @@ $$;
 create or replace function gaia.is_undoing(ending gaia.ending_phase) returns boolean
 language sql immutable as $$ select (ending in ('undoing', 'replayed')) is true $$;
 
--- Returns the state in which a job ends that has this `ends_as`.
+-- Converts `ends_as` to the final state of the job.
 create or replace function gaia.state_of_end(ends_as text) returns text
 language sql immutable as $$ select case ends_as when 'dropped' then 'discarded' else ends_as end $$;
 
 -- What code outside this folder can know of a job's steps. There is always one row.
 -- - has_steps: it has recorded a step. may_have_steps: it has, or a failover may have lost some, or it winds down.
 -- - bytes: about how large its steps are in a claim. The 100 bytes are for the name, the kind and the state of a step.
--- - ends_as: the state in which it will end, if that is decided. undo_reason: why it winds down, or null if it does not.
+-- - ends_as: its final state, if that is already decided. undo_reason: why it winds down, or null if it does not.
 create or replace function gaia.step_summary(the_subsystem text, the_key text)
 returns table (
     has_steps boolean, may_have_steps boolean, has_started_step boolean, bytes bigint, waited_token bigint, ends_as text, undo_reason text)

@@ -1,4 +1,4 @@
-// The door: the only way in which the SQL of a folder learns something from the folders above it. `FolderOrderTests` checks that.
+// The door: a folder's SQL can ask the folders above it only through these functions. `FolderOrderTests` checks that.
 //
 // Each file here has one question about a job: store it, describe it, can it start, can it end, restart it, erase it. A function passes its
 // question to the capabilities that have an answer, and decides nothing itself. Most answers are in their files *-answers.functions.sql.

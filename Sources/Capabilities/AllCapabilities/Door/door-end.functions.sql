@@ -5,7 +5,7 @@
 create or replace function gaia.interruption_of(job gaia.job) returns jsonb
 language sql stable as $$ select case when not job.is_plain then gaia.interrupted_step(job.subsystem, job.key) end $$;
 
--- The state in which a job will end if that is decided, or else null. is_undoing: it first undoes what it has done.
+-- Returns a job's final state if that is already decided, or else null. is_undoing: it first undoes what it has done.
 create or replace function gaia.ending_of(the_subsystem text, the_key text) returns table (ends_as text, is_undoing boolean)
 language sql stable as $$ select ends_as, undo_reason is not null from gaia.step_summary(the_subsystem, the_key) $$;
 
