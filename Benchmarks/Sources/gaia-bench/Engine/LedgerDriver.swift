@@ -31,7 +31,6 @@ final class LedgerDriver {
     private let owner: WorkerEpoch
     private let term: Int64
     private let backend: Int32
-    private let ledgerTables: String
     /// A worker settles these with its next pick.
     private var unsettled: [BacklogDelivery] = []
     private var picks = 0
@@ -44,19 +43,21 @@ final class LedgerDriver {
         sql:
             "with gone as (delete from public.floor where key = any ($1::text[]) returning 1) select count(*) from gone"
     )
-    private static let facts = PostgresStatement(
-        name: "bench-ledger-facts",
-        sql:
-            "select pg_backend_pid(), string_agg(format('gaia.%I', tablename), ', ') from pg_tables where schemaname = 'gaia'"
-    )
+    private static let backendID = PostgresStatement(name: "bench-ledger-backend", sql: "select pg_backend_pid()")
+    /// A vacuum costs a millisecond even for a tiny table, which autovacuum would not visit.
+    private static let usedTables = PostgresStatement(
+        name: "bench-ledger-tables",
+        sql: """
+            select string_agg(oid::regclass::text, ', ') from pg_class
+            where relnamespace = 'gaia'::regnamespace and relkind = 'r' and pg_relation_size(oid) > 8192
+            """)
 
     /// Gives the lab's connection the settings of a worker, registers that worker, and begins a leader's term.
     init(_ lab: Lab, kind: Kind) async throws {
         let (store, subsystem) = (lab.store, Self.type.subsystem)
         (self.kind, self.store, steps) = (kind, store, StepStore(store))
         try await store.makeBareTable()
-        let row = try await store.pool.execute(Self.facts).single()
-        (backend, ledgerTables) = (try row.get(0), try row.get(1))
+        backend = try await store.pool.execute(Self.backendID).single().get(0)
         // In a running fleet, each claim reads the row that this call adds.
         try await store.checkTimeline()
         try await store.remember(subsystems: [subsystem])
@@ -98,7 +99,7 @@ final class LedgerDriver {
         }
     }
 
-    /// Deletes all finished jobs as the leader does, and vacuums all tables.
+    /// Deletes all finished jobs as the leader does, and vacuums the tables that have more than a page.
     ///
     /// - Returns: how many it has deleted.
     func deleteJobs() async throws -> Int {
@@ -109,7 +110,7 @@ final class LedgerDriver {
             count += deleted
             if let rest { ranges.append(rest) }
         }
-        try await vacuum(ledgerTables)
+        try await vacuum(try await store.pool.execute(Self.usedTables).single().get(0))
         return count
     }
 
