@@ -10,7 +10,7 @@ from statements import Mistake, Statement
 
 # The types that the driver sends and receives. It sends JSON and all others as text, so a statement must cast: `@a::jsonb`.
 DRIVER_TYPES = {
-    **{name: name for name in ("bool", "int4", "int8", "float8", "text", "bytea", "timestamptz", "jsonb", "void")},
+    **{name: name for name in ("bool", "int4", "int8", "float8", "text", "bytea", "timestamptz", "tid", "jsonb", "void")},
     **dict.fromkeys(("varchar", "bpchar", "name", "char"), "text"),
     **{"int2": "int4", "oid": "int8", "float4": "float8", "numeric": "float8", "timestamp": "timestamptz", "json": "jsonb"},
 }

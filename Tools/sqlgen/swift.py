@@ -15,6 +15,7 @@ TYPES = {
     "jsonb": ("String", "text", "json"),
     "bytea": ("[UInt8]", "bytes", "bytes"),
     "timestamptz": ("PostgresTimestamp", "timestamp", "time"),
+    "tid": ("PostgresRowAddress", "rowAddress", "get"),
     "real[]": ("[Float]", "", "floats"),
 }
 INITIALISMS = {"id": "ID", "ids": "IDs", "url": "URL", "urls": "URLs", "json": "JSON"}

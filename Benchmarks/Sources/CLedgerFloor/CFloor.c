@@ -210,13 +210,12 @@ char *gaia_floor_consume(
 
 // MARK: Database
 
-/// The keys, tokens and places of a batch as PostgreSQL array literals: {a,b,c}. Only places need quotes.
+/// The keys and tokens of a batch as PostgreSQL array literals: {a,b,c}.
 struct batch {
     int count;
     char (*keys)[key_bytes];
     char *key_array;
     char *token_array;
-    char *place_array;
 };
 
 static void open_batch(struct batch *batch, int limit) {
@@ -224,14 +223,19 @@ static void open_batch(struct batch *batch, int limit) {
     batch->keys = calloc((size_t)limit, key_bytes);
     batch->key_array = malloc((size_t)limit * (key_bytes + 1) + 3);
     batch->token_array = malloc((size_t)limit * 24 + 3);
-    batch->place_array = malloc((size_t)limit * 24 + 3);
 }
 
 static void close_batch(struct batch *batch) {
     free(batch->keys);
     free(batch->key_array);
     free(batch->token_array);
-    free(batch->place_array);
+}
+
+/// The number of elements in an array of numbers: {1,2,3}.
+static int cardinality(const char *array) {
+    int count = array[1] != '}';
+    for (; *array; array++) count += *array == ',';
+    return count;
 }
 
 static char *open_ledger(const struct gaia_floor_ledger *ledger, PGconn **connection) {
@@ -257,27 +261,33 @@ static char *settle(PGconn *connection, struct batch *batch) {
     for (int index = 0; index < batch->count; index++) end += sprintf(end, "%c%s", index == 0 ? '{' : ',', batch->keys[index]);
     strcpy(end, "}");
     PGresult *claimed = run(connection, "claim", 1, (const char *[]){batch->key_array});
-    if (PQresultStatus(claimed) != PGRES_TUPLES_OK || PQntuples(claimed) != batch->count) {
-        char *error = failure("claimed %d of %d jobs: %s", PQntuples(claimed), batch->count, PQerrorMessage(connection));
+    // The fleet's statement returns one row with arrays, and the bare one a row for each job.
+    int places = PQfnumber(claimed, "places"), token = PQfnumber(claimed, "token");
+    if (PQresultStatus(claimed) != PGRES_TUPLES_OK || PQntuples(claimed) != (places >= 0 ? 1 : batch->count)) {
+        char *error = failure("claimed %d jobs, and got %d rows: %s", batch->count, PQntuples(claimed), PQerrorMessage(connection));
         PQclear(claimed);
         return error;
     }
-    int key = PQfnumber(claimed, "key"), token = PQfnumber(claimed, "token"), place = PQfnumber(claimed, "place");
-    char *keys = batch->key_array, *tokens = batch->token_array, *places = batch->place_array;
-    for (int row = 0; row < batch->count; row++) {
-        keys += sprintf(keys, "%c%s", row == 0 ? '{' : ',', PQgetvalue(claimed, row, key));
-        tokens += sprintf(tokens, "%c%s", row == 0 ? '{' : ',', PQgetvalue(claimed, row, token));
-        if (place >= 0) places += sprintf(places, "%c\"%s\"", row == 0 ? '{' : ',', PQgetvalue(claimed, row, place));
+    PGresult *completed;
+    if (places >= 0) {
+        const char *keys = PQgetvalue(claimed, 0, PQfnumber(claimed, "keys"));
+        completed = run(connection, "complete", 3, (const char *[]){keys, PQgetvalue(claimed, 0, token), PQgetvalue(claimed, 0, places)});
+    } else {
+        int key = PQfnumber(claimed, "key");
+        char *keys = batch->key_array, *tokens = batch->token_array;
+        for (int row = 0; row < batch->count; row++) {
+            keys += sprintf(keys, "%c%s", row == 0 ? '{' : ',', PQgetvalue(claimed, row, key));
+            tokens += sprintf(tokens, "%c%s", row == 0 ? '{' : ',', PQgetvalue(claimed, row, token));
+        }
+        strcpy(keys, "}");
+        strcpy(tokens, "}");
+        completed = run(connection, "complete", 2, (const char *[]){batch->key_array, batch->token_array});
     }
-    strcpy(keys, "}");
-    strcpy(tokens, "}");
-    strcpy(places, "}");
     PQclear(claimed);
-    PGresult *completed = run(
-        connection, "complete", place >= 0 ? 3 : 2, (const char *[]){batch->key_array, batch->token_array, batch->place_array});
     char *error = NULL;
-    if (PQresultStatus(completed) != PGRES_TUPLES_OK || PQntuples(completed) != batch->count)
-        error = failure("completed %d of %d jobs: %s", PQntuples(completed), batch->count, PQerrorMessage(connection));
+    int count = places >= 0 && PQntuples(completed) == 1 ? cardinality(PQgetvalue(completed, 0, 0)) : PQntuples(completed);
+    if (PQresultStatus(completed) != PGRES_TUPLES_OK || count != batch->count)
+        error = failure("completed %d of %d jobs: %s", count, batch->count, PQerrorMessage(connection));
     PQclear(completed);
     return error;
 }

@@ -57,6 +57,7 @@ extension PostgresValue {
         case .bytesArray: .byteaArray
         case .timestampArray: .timestamptzArray
         case .doubleArray: .float8Array
+        case .rowAddressArray: .tidArray
         }
     }
 }
@@ -82,6 +83,11 @@ extension [UInt8] {
         case .boolArray(let array): putArray(array, of: .bool) { $0.append($1 ? 1 : 0) }
         case .timestampArray(let array): putArray(array, of: .timestamptz) { $0.putNumber($1.wireValue) }
         case .doubleArray(let array): putArray(array, of: .float8) { $0.putNumber($1.bitPattern) }
+        case .rowAddressArray(let array):
+            putArray(array, of: .tid) { bytes, address in
+                bytes.putNumber(address.block)
+                bytes.putNumber(address.offset)
+            }
         }
     }
 

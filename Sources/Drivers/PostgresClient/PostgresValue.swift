@@ -36,6 +36,8 @@ package enum PostgresValue: Sendable, Hashable {
     case bytesArray([[UInt8]?])
     case timestampArray([PostgresTimestamp?])
     case doubleArray([Double?])
+    /// `tid[]`.
+    case rowAddressArray([PostgresRowAddress?])
 }
 
 /// Object identifiers of built-in types, from PostgreSQL's `pg_type.dat`.
@@ -51,6 +53,7 @@ enum TypeID: UInt32 {
     case int4 = 23
     case text = 25
     case oid = 26
+    case tid = 27
     case json = 114
     case xml = 142
     case float4 = 700
@@ -60,6 +63,7 @@ enum TypeID: UInt32 {
     case byteaArray = 1001
     case int4Array = 1007
     case textArray = 1009
+    case tidArray = 1010
     case int8Array = 1016
     case float8Array = 1022
     case bpchar = 1042

@@ -99,6 +99,8 @@ struct TypesTests {
             }
             let times: [PostgresTimestamp?] = [nil, PostgresTimestamp(microsecondsSinceUnixEpoch: -1), .distantFuture]
             #expect(try await echo(pool, .timestampArray(times), "timestamptz[]") == times)
+            let addresses: [PostgresRowAddress?] = try await echo(pool, .text(#"{"(70000,3)",NULL}"#), "text::tid[]")
+            #expect(try await echo(pool, .rowAddressArray(addresses), "tid[]::text") == #"{"(70000,3)",NULL}"#)
             #expect(try await echo(pool, .int64Array([1, 2]), "int8[]") == [1, 2] as [Int])
             let error = try await failure { let _: [Int32] = try await echo(pool, .int32Array([1, nil]), "int4[]") }
             #expect(error.kind == .decoding)

@@ -176,7 +176,7 @@ struct CompletionTests {
             let keys = (0..<200).map { "key-\($0)" }
             let claims = try await ledger.store.claim(keys.map { Ledger.request($0) }, by: owner)
             let tokens = Dictionary(uniqueKeysWithValues: zip(keys, claims.map { $0.ownership?.token ?? -1 }))
-            let places = Dictionary(uniqueKeysWithValues: zip(keys, claims.map { $0.ownership?.place ?? "" }))
+            let places = Dictionary(uniqueKeysWithValues: zip(keys, claims.map { $0.ownership?.place }))
             let steady = RetryLoop(initial: .milliseconds(1), cap: .milliseconds(20), limit: testTimeout)
             struct Side: Sendable {
                 var answered: Set<String> = []
@@ -208,7 +208,7 @@ struct CompletionTests {
                         let completions = end.map {
                             Completion(
                                 identity: Ledger.identity($0), owner: owner, token: tokens[$0] ?? -1, attempt: 1,
-                                settlement: .succeed(output: "1"), place: places[$0])
+                                settlement: .succeed(output: "1"), place: places[$0] ?? nil)
                         }
                         var side = Side()
                         for (key, answer) in zip(

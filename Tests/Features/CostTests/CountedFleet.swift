@@ -265,7 +265,7 @@ struct CountedFleet {
     private struct Claim {
         let identity: JobIdentity
         let token: Int64
-        let place: String?
+        let place: PostgresRowAddress?
     }
 
     private func claim(_ request: ClaimRequest) async throws -> Claim {

@@ -13,10 +13,10 @@ extension FleetStore {
     }
 
     /// What ``Ownership/place`` would be for a claim of this job now, for a test that does not keep its claims.
-    package func place(of job: JobIdentity) async throws -> String? {
+    package func place(of job: JobIdentity) async throws -> PostgresRowAddress? {
         let statement = PostgresStatement(
-            name: "test-place", sql: "select ctid::text from gaia.job where subsystem = $1 and key = $2 and is_plain")
+            name: "test-place", sql: "select ctid from gaia.job where subsystem = $1 and key = $2 and is_plain")
         let rows = try await pool.execute(statement, [.text(job.subsystem), .text(job.key)])
-        return try rows.first.map { try $0.get(0, as: String.self) }
+        return try rows.first.map { try $0.get(0, as: PostgresRowAddress.self) }
     }
 }

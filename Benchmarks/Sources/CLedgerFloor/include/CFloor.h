@@ -22,8 +22,8 @@ struct gaia_floor_broker {
 };
 
 /// The two statements of a job. `claim` takes keys (text[]) and returns the columns `key` and `token` for each claimed job.
-/// `complete` takes keys (text[]) and their tokens (int8[]) and returns a row for each completed job. If `claim` also returns
-/// the column `place`, `complete` takes these too (text[]).
+/// `complete` takes keys (text[]) and their tokens (int8[]) and returns a row for each completed job. The fleet's `claim` instead
+/// returns one row with `keys`, `token` and `places`, and its `complete` takes these three and returns one array.
 struct gaia_floor_ledger {
     const char *_Nonnull connection;  // for PQconnectdb
     const char *_Nonnull claim;

@@ -111,7 +111,7 @@ package struct Ownership: Sendable, Equatable {
     /// Why the job was cancelled, if it runs only to undo its steps.
     package let undoReason: String?
     /// Where the job's row is, if the job is plain. With it, a success takes the short way.
-    package var place: String?
+    package var place: PostgresRowAddress?
 
     /// A job that has lost this many workers runs alone.
     package static let crashesBeforeAlone = 2
@@ -122,7 +122,7 @@ package struct Ownership: Sendable, Equatable {
     package init(
         token: Int64, attempt: Int, attemptsMax: Int, remaining: Duration?, age: Duration = .zero, crashes: Int = 0,
         hasSteps: Bool = false, run: String? = nil, wait: Duration? = nil, revisions: RawJSON? = nil,
-        undoReason: String? = nil, headers: [String: String] = [:], place: String? = nil
+        undoReason: String? = nil, headers: [String: String] = [:], place: PostgresRowAddress? = nil
     ) {
         self.token = token
         self.attempt = attempt
@@ -167,14 +167,19 @@ extension FleetStore {
 
     /// Runs `SQL.claimNew` once. A job that was not claimed gets nil.
     private func claimNew(_ requests: [ClaimRequest], by owner: WorkerEpoch) async throws -> [ClaimAnswer?] {
-        let rows = try await lockingJobs(Self.claimingNew(requests, by: owner))
-        return Self.answers(to: requests, in: rows) { row, request in
-            .claimed(
-                Ownership(
-                    token: row.token, attempt: 1, attemptsMax: request.attemptsMax, remaining: nil,
-                    run: request.job.run,
-                    wait: row.waitUs.map { .microseconds($0) }, headers: request.job.headers, place: row.place))
+        var answers = [ClaimAnswer?](repeating: nil, count: requests.count)
+        let positions = Self.positions(of: requests)
+        for batch in try await lockingJobs(Self.claimingNew(requests, by: owner)) {
+            for (key, (place, wait)) in zip(batch.keys, zip(batch.places, batch.waitsUs)) {
+                guard let position = positions[JobIdentity(subsystem: batch.subsystem, key: key)] else { continue }
+                let (job, attemptsMax) = (requests[position].job, requests[position].attemptsMax)
+                answers[position] = .claimed(
+                    Ownership(
+                        token: batch.token, attempt: 1, attemptsMax: attemptsMax, remaining: nil, run: job.run,
+                        wait: wait.map { .microseconds($0) }, headers: job.headers, place: job.run == nil ? place : nil))
+            }
         }
+        return answers
     }
 
     static func claimingNew(_ requests: [ClaimRequest], by owner: WorkerEpoch) -> PostgresQuery<[SQL.ClaimNewRow]> {

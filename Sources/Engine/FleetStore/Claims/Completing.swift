@@ -61,11 +61,11 @@ extension FleetStore {
         let query = SQL.succeed(
             subsystems: completions.subsystems, keys: completions.keys, tokens: completions.tokens, places: places,
             outputs: completions.map { $0.output }, worker: owner.worker, epoch: owner.epoch)
-        let positions = completions.positions
         var answers = [CompletionAnswer](repeating: .fenced, count: completions.count)
-        for job in try await lockingJobs(query.before(statements)) {
-            guard let position = positions[job.identity] else { continue }
-            answers[position] = .settled(finishedAt: job.finishedAt, attempt: job.attempt, waiters: [])
+        let stored = try await lockingJobs(query.before(statements))
+        for position in stored.positions {
+            answers[position] = .settled(
+                finishedAt: stored.finishedAt, attempt: completions[position].attempt, waiters: [])
         }
         let open = answers.indices.filter { answers[$0] == .fenced }
         if open.isEmpty { return answers }

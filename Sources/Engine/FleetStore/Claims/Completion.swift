@@ -20,14 +20,14 @@ package struct Completion: Sendable {
     /// The ending that the ledger has taken over: see ``CompletionAnswer/deferred``. The settlement is `suspend` then.
     package private(set) var deferred: Settlement?
     private let hasSteps: Bool
-    private let place: String?
+    private let place: PostgresRowAddress?
 
     /// - Parameters:
     ///   - hasSteps: pass false only if no attempt of the job has written a step. That saves two statements.
     ///   - place: ``Ownership/place``.
     package init(
         identity: JobIdentity, owner: WorkerEpoch, token: Int64, attempt: Int, settlement: Settlement,
-        ifStepsFinished: Settlement? = nil, hasSteps: Bool = true, place: String? = nil
+        ifStepsFinished: Settlement? = nil, hasSteps: Bool = true, place: PostgresRowAddress? = nil
     ) {
         (self.hasSteps, self.place) = (hasSteps, place)
         self.identity = identity
@@ -69,7 +69,7 @@ package struct Completion: Sendable {
     package var isConditional: Bool { ifStepsFinished != nil || enqueued != nil || canBeDeferred }
 
     /// The place of its job, if `SQL.succeed` is likely to store it.
-    var placeOfPlainSuccess: String? {
+    var placeOfPlainSuccess: PostgresRowAddress? {
         if case .succeed = settlement, !isConditional { place } else { nil }
     }
 

@@ -13,7 +13,6 @@ extension JobRow {
     package var identity: JobIdentity { JobIdentity(subsystem: subsystem, key: key) }
 }
 
-extension SQL.ClaimNewRow: JobRow {}
 extension SQL.ClaimRow: JobRow {}
 extension SQL.ReadBackRow: JobRow {}
 extension SQL.DueRow: JobRow {}

@@ -6,10 +6,11 @@
 
 -- name: claimNew :many
 -- null: @reply_tos[], @correlation_ids[], @subjects[], @traceparents[], @headers[], @producers[], @backoffs[], @published_ats[]
--- null: @options[], place, wait_us
+-- null: @options[], waits_us[]
 -- Stores and claims new jobs that nothing can stop, and skips those that are stored already. It claims nothing if any job is paused, has a
 -- noted key, can name people in its payload, is for an erased person, or is in a cancelled run. An array without any value can be empty.
--- @scopes: the types and subsystems of the jobs, and '*'. @options: null for a plain job. `place` is its ctid, for `SQL.succeed`.
+-- @scopes: the types and subsystems of the jobs, and '*'. @options: null for a plain job.
+-- Returns one row for each type, which is cheaper than one for each job. `places` has the jobs' ctids, for `SQL.succeed`.
 with claimer as materialized (
     select release, greatest(1, (select token from gaia.current_floor)) as token
     from gaia.worker
@@ -39,15 +40,18 @@ with claimer as materialized (
         subsystem, key, type, payload, reply_to, correlation_id, subject, traceparent, headers, producer, attempts_max, repeatable, backoff,
         published_at, options)
     on conflict do nothing
-    returning subsystem, key, type, token, case when is_plain then ctid::text end as place, queued_at
+    returning subsystem, key, type, ctid, queued_at
+), batch as materialized (
+    select subsystem, type, array_agg(key) as keys, array_agg(ctid) as places,
+        array_agg(gaia.first_wait(now(), queued_at, now(), now())) as waits_us
+    from claimed group by subsystem, type
 ), listed as (
     insert into gaia.job_batch (is_single, created_at, hash, subsystem, type, keys)
-    select cardinality(keys) = 1, now(), gaia.key_hash(subsystem, keys[1]), subsystem, type, keys
-    from (select subsystem, type, array_agg(key) as keys from claimed group by subsystem, type) batch
+    select cardinality(keys) = 1, now(), gaia.key_hash(subsystem, keys[1]), subsystem, type, keys from batch
 )
-select subsystem, key, token, place, gaia.first_wait(now(), queued_at, now(), now()) as wait_us from claimed
+select subsystem, keys, places, waits_us, (select token from claimer) as token from batch
 where cardinality(@options) = 0
-    or (select gaia.attach_claimed(@subsystems, @keys, @options, array(select subsystem || '/' || key from claimed)));
+    or (select gaia.attach_claimed(@subsystems, @keys, @options, array(select subsystem || '/' || unnest(keys) from batch)));
 
 -- name: claim :many
 -- null: @options[], @producers[], @published_ats[], @lost_tokens[], deadline_ms, finished_at, error, run, headers, wait_us, revisions
@@ -59,7 +63,7 @@ where cardinality(@options) = 0
 select subsystem, key, attempt, attempts_max, token, gaia.to_ms(deadline_at - now()) as deadline_ms, state,
     gaia.to_ms(now() - aged_from) as age_ms, crashes, finished_at,
     case when error is not null then gaia.result_error(jsonb_build_array(error))::text end as error,
-    has_steps, run, wait_us, revisions::text, undo_reason, headers::text, place::text
+    has_steps, run, wait_us, revisions::text, undo_reason, headers::text, place
 from (
     select array_agg(gaia.new_job(
             subsystem, key, type, payload, options::jsonb, 'queued', producer, queued_at => gaia.publish_time(published_at))) as jobs,
@@ -77,22 +81,24 @@ from (
         or not exists (select from gaia.pause where scope in ('*', given.subsystem, given.type)))
 ) arrived, unnest(gaia.claim_arrivals(@worker, @epoch, jobs, type_attempts, are_repeatable, lost_tokens, are_all_stored));
 
--- name: succeed :many
--- returns: CompletedJob
+-- name: succeed :one
 -- null: @outputs[]
--- Stores the successes of plain jobs, which it finds by the ctids that their claims have returned. We neither change nor return a job
--- whose row has moved, that is no longer plain, or whose attempt no longer owns it.
-update gaia.job
-set state = 'succeeded', output = attempt.output, finished_at = now()
-from (
-    select unnest(@subsystems::text[]), unnest(@keys::text[]), unnest(@tokens::int8[]), unnest(@places::text[])::tid,
-        unnest(@outputs::text[])
-    order by 1, 2
-) attempt (subsystem, key, token, place, output)
-where job.ctid = attempt.place and job.is_plain and job.state = 'running' and job.worker = @worker and job.epoch = @epoch
-  -- With `is true`, PostgreSQL cannot use the primary key instead of the ctid.
-  and job.token = attempt.token and (job.key = attempt.key and job.subsystem = attempt.subsystem) is true
-returning job.subsystem, job.key, job.attempt, job.finished_at;
+-- Stores the successes of plain jobs, which it finds by the ctids that their claims have returned. It returns their positions in the batch,
+-- counted from 0. We skip a job whose row has moved, that is no longer plain, or whose attempt no longer owns it.
+with settled as (
+    update gaia.job
+    set state = 'succeeded', output = attempt.output, finished_at = now()
+    from (
+        select unnest(@subsystems::text[]), unnest(@keys::text[]), unnest(@tokens::int8[]), unnest(@places::tid[]),
+            unnest(@outputs::text[]), generate_series(0, cardinality(@keys) - 1)
+        order by 1, 2
+    ) attempt (subsystem, key, token, place, output, position)
+    where job.ctid = attempt.place and job.is_plain and job.state = 'running' and job.worker = @worker and job.epoch = @epoch
+      -- With `is true`, PostgreSQL cannot use the primary key instead of the ctid.
+      and job.token = attempt.token and (job.key = attempt.key and job.subsystem = attempt.subsystem) is true
+    returning attempt.position
+)
+select array(select position from settled) as positions, now() as finished_at;
 
 -- name: complete :many
 -- returns: CompletedJob
