@@ -40,8 +40,9 @@ end $$;
 
 -- Puts newly stored jobs in line in their groups, in the order of `keys`. From now on each holds up the later jobs of its group, even while
 -- it is delayed or waits for other jobs. We do not lock the backlog, so an application can call this in its own transaction.
+-- Its connection would plan the insert again for each job. The one plan must use indexes, also if it is made while the tables are empty.
 create or replace function gaia.reserve_places(subsystems text[], keys text[]) returns void
-language plpgsql as $$
+language plpgsql set plan_cache_mode = force_generic_plan set enable_seqscan = off set jit = off as $$
 begin
     insert into gaia.backlog (subsystem, key, type, subject, priority, group_name, state, position, turn)
     select subsystem, key, type, coalesce(subject, ''), priority, group_name, 'new', place, place

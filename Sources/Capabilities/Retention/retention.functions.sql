@@ -23,7 +23,7 @@ $$;
 -- - batch: the ctid of the job's row in gaia.job_batch, which is locked too. Null if the job is filed.
 -- - weight: each step, log line and 25 bytes of text count as 1.
 -- - plan: 'delete' or 'details' for a plain job that has succeeded, unless another table has its key. 'stay' if the job can wait in its
---   batch, or is deleted already. Null if we must judge it.
+--   batch, or is deleted already. Otherwise we must judge it: 'whole' if it has succeeded and has its details, else null.
 -- Without a sort, PostgreSQL merges the three index scans, and stops them at the limit.
 create or replace function gaia.lock_old_jobs(
     the_type text, the_kept_as text, span interval, key_span interval, start timestamptz, jobs_max integer)
@@ -48,7 +48,8 @@ begin
             when place is null or the_kept_as = 'discarded' and (is_simple or details_removed) then 'stay'
             when details_removed and the_kept_as = 'details' and finished_at >= keys_due then 'stay'
             when is_simple and finished_at < keys_due then 'delete'
-            when is_simple and finished_at < details_due then 'details' end
+            when is_simple and finished_at < details_due then 'details'
+            when has_succeeded and not details_removed then 'whole' end
     from (
         select subsystem, unnest(keys) as key, batch, since
         from (
@@ -67,8 +68,8 @@ begin
     ) entry
     -- A batch can have the key of a deleted job, and a newer job can have that key.
     left join lateral (
-        select ctid as place, is_plain, is_plain and state = 'succeeded' as is_simple, finished_at, details_removed,
-            octet_length(payload) + coalesce(octet_length(output), 0) as bytes
+        select ctid as place, is_plain, is_plain and state = 'succeeded' as is_simple, state = 'succeeded' as has_succeeded, finished_at,
+            details_removed, octet_length(payload) + coalesce(octet_length(output), 0) as bytes
         from gaia.job where subsystem = entry.subsystem and key = entry.key and (batch is null or created_at = since)
         for update skip locked) job on true
     where place is not null
@@ -145,12 +146,13 @@ begin
     select array_agg(key) filter (where plan = 'delete') as keys, array_agg(place) filter (where plan = 'delete') as places,
         array_agg(key) filter (where plan = 'details') as details, array_agg(key) filter (where plan = 'stay') as staying,
         array_agg(subsystem) filter (where plan = 'judge') as judged_subsystems, array_agg(key) filter (where plan = 'judge') as judged,
-        array_agg(batch) filter (where batch is not null) as batches,
+        bool_and(is_whole) filter (where plan = 'judge') as are_whole, array_agg(batch) filter (where batch is not null) as batches,
         case when count(*) = jobs_max or sum(weight) >= weight_max then max(since) end as next
     into old
     from (
         select subsystem, key, place, batch, since, weight, sum(weight) over (rows unbounded preceding) - weight as before,
-            case when plan = 'stay' or plan is not null and subsystem = own then plan else 'judge' end as plan
+            case when plan = 'stay' or plan <> 'whole' and subsystem = own then plan else 'judge' end as plan,
+            (plan = 'whole' and subsystem = own) is true as is_whole
         from gaia.lock_old_jobs(the_type, the_kept_as, span, key_span, start, jobs_max)
     ) weighed
     where before < weight_max;
@@ -161,6 +163,7 @@ begin
     end if;
     if mentioned <> '{}' then
         mentioned := array(select distinct unnest(mentioned));
+        old.are_whole := false;
         old.judged := old.judged || mentioned;
         old.judged_subsystems := old.judged_subsystems || array_fill(own, array[cardinality(mentioned)]);
         old.details := array(select unnest(old.details) except select unnest(mentioned));
@@ -172,7 +175,9 @@ begin
         get diagnostics deleted = row_count;
     end if;
     perform gaia.remove_details(own, old.details);
-    deleted := deleted + coalesce(gaia.judge_old_jobs(old.judged_subsystems, old.judged, the_kept_as, span, key_span), 0);
+    -- The same retention time applies to all whole jobs, so gaia.judge_old_jobs need not read each one to sort them.
+    deleted := deleted + case when old.are_whole then gaia.retain_jobs(own, old.judged, the_kept_as, span, key_span)
+        else coalesce(gaia.judge_old_jobs(old.judged_subsystems, old.judged, the_kept_as, span, key_span), 0) end;
     if old.batches is not null then
         perform gaia.relist_jobs(old.batches, the_kept_as, own, old.keys, old.details || old.staying || old.judged);
     end if;

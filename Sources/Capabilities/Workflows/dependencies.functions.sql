@@ -94,9 +94,10 @@ $$;
 -- Adds dependencies to a job that the caller has locked. Returns false, and adds none, if they would create a cycle. We cannot
 -- see the rows of other open transactions, so the leader checks for cycles again later.
 -- An unknown subsystem is an error. Otherwise the job would wait a week for an upstream job that can never arrive.
+-- We keep one plan for each statement, because a plan for a short list looks cheaper, and PostgreSQL would make one for each job.
 create or replace function gaia.add_dependencies(the_subsystem text, the_key text, after jsonb, is_by_parent boolean default false)
 returns boolean
-language plpgsql as $$
+language plpgsql set plan_cache_mode = force_generic_plan set enable_seqscan = off set jit = off as $$
 declare
     subsystems pg_catalog.text[];
     keys pg_catalog.text[];

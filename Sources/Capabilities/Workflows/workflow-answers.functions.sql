@@ -12,7 +12,9 @@ begin
         select subsystem, key, now(), options ->> 'run' from unnest(jobs) where options ? 'run'
         returning run
     )
-    select bool_or(exists (select from gaia.cancellation_of_run(stored.run, false))) into is_any_cancelled from stored;
+    -- If no run is cancelled, we need not hash the names.
+    select true into is_any_cancelled from stored, gaia.cancellation_of_run(stored.run, false)
+    where exists (select from gaia.run_cancellation) limit 1;
     if is_any_cancelled then
         insert into gaia.wake (subsystem, key)
         select subsystem, key from unnest(jobs)

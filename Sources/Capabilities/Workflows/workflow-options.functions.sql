@@ -1,24 +1,33 @@
 -- What the run and the upstream jobs of a job must be like when it is enqueued.
 
--- Raises an error unless `run` is a valid name for a run. `Job.flaw(inRun:)` in Swift has the same rule.
+-- Whether `run` is a valid name for a run. `Job.flaw(inRun:)` in Swift has the same rule.
+create or replace function gaia.is_run_name(run text) returns boolean
+language sql immutable as $$ select (octet_length(run) between 1 and 200 and run !~ '[\x01-\x1f\x7f]') is true $$;
+
+-- Raises an error unless `run` is a valid name for a run.
 create or replace function gaia.check_run(run text) returns void
 language plpgsql immutable as $$
 begin
-    if (octet_length(run) between 1 and 200 and run !~ '[\x01-\x1f\x7f]') is not true then
+    if not gaia.is_run_name(run) then
         raise exception 'the name of a run must be 1 to 200 bytes of printable text; hash a longer one'
             using errcode = 'invalid_parameter_value';
     end if;
 end $$;
 
--- Raises an error unless a job with these options can be part of the run that they name.
-create or replace function gaia.check_run_option(options jsonb) returns void
+-- Raises an error unless a job with these options can be part of the run that they name. Returns the options.
+create or replace function gaia.checked_run_option(options jsonb) returns jsonb
 language plpgsql immutable as $$
+declare
+    run constant pg_catalog.text := options ->> 'run';
 begin
-    perform gaia.check_run(options ->> 'run');
+    if not gaia.is_run_name(run) then
+        perform gaia.check_run(run);
+    end if;
     if options ? 'debounce_ms' then
         raise exception 'a debounced job cannot be part of a run, because a job of another run can replace it; remove one of the two'
             using errcode = 'invalid_parameter_value';
     end if;
+    return options;
 end $$;
 
 -- Raises an error unless `after` is a list of jobs that the caller may wait for. Returns that list, which is empty for null.

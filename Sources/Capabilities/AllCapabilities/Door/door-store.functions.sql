@@ -6,7 +6,7 @@ create or replace function gaia.checked_attached_options(options jsonb) returns 
 language plpgsql immutable as $$
 begin
     if options ? 'run' then
-        perform gaia.check_run_option(options);
+        options := gaia.checked_run_option(options);
     end if;
     if options ?| '{priority,group,group_failure,debounce_ms,debounce_max_ms}' then
         return gaia.checked_order(options);
@@ -18,21 +18,21 @@ end $$;
 create or replace function gaia.can_honour(the_subsystem text, options jsonb) returns boolean
 language sql stable as $$ select gaia.can_order(the_subsystem, options) $$;
 
--- Stores the options of new jobs that the engine does not know. `names` lists those that any of the jobs has.
-create or replace function gaia.attach_options(jobs gaia.new_job[], names text[]) returns void
+-- Stores the options of new jobs that the engine does not know. `used` has a member for each that any of the jobs has.
+create or replace function gaia.attach_options(jobs gaia.new_job[], used jsonb) returns void
 language plpgsql as $$
 begin
-    if names && '{priority,group,debounce_ms}' then
+    if used ?| '{priority,group,debounce_ms}' then
         perform gaia.store_orders(jobs);
     end if;
-    if 'run' = any (names) then
+    if used ? 'run' then
         perform gaia.store_families(jobs);
     end if;
 end $$;
 
 -- SQL has just stored this job. Raises an error if its subsystem cannot honour its options. Otherwise this does gaia.jobs_arrived.
 create or replace function gaia.job_enqueued(job gaia.new_job) returns void
-language sql as $$ select gaia.order_enqueued(job) $$;
+language sql as $$ select case when job.options ?| '{priority,group}' then gaia.order_enqueued(job) end $$;
 
 -- This transaction has stored these jobs, which have arrived in this order.
 create or replace function gaia.jobs_arrived(subsystems text[], keys text[]) returns void

@@ -5,17 +5,20 @@ create or replace function gaia.delay_max() returns interval language sql immuta
 
 -- Converts an interval to the milliseconds of an option. We keep a fraction, so that 0.9 ms is too short. PostgreSQL compares intervals
 -- with years of 360 days, so '10 years' is within gaia.delay_max, although it has more seconds.
+-- Most jobs lack the option, and `strict` then skips the call. PostgreSQL would set up an inlined expression in each transaction.
 create or replace function gaia.duration_option(span interval) returns numeric
-language sql immutable as $$
-    select case when span <= gaia.delay_max() then least(extract(epoch from span), extract(epoch from gaia.delay_max()))
-        else extract(epoch from span) end * 1000
-$$;
+language plpgsql immutable strict as $$
+begin
+    return case when span <= gaia.delay_max() then least(extract(epoch from span), extract(epoch from gaia.delay_max()))
+        else extract(epoch from span) end * 1000;
+end $$;
 
 -- Converts a time to the text of an option. gaia.time_text would lose an infinite time, and the era of a year BC.
 create or replace function gaia.time_option(moment timestamptz) returns text
-language sql stable as $$
-    select case when moment < '0001-01-01Z' then '-infinity' when moment = 'infinity' then 'infinity' else gaia.time_text(moment) end
-$$;
+language plpgsql stable strict as $$
+begin
+    return case when moment < '0001-01-01Z' then '-infinity' when moment = 'infinity' then 'infinity' else gaia.time_text(moment) end;
+end $$;
 
 -- Replaces the option `expires_in_ms`, which counts from `since`, with `expires_at`.
 create or replace function gaia.with_expiry(options jsonb, since timestamptz) returns jsonb
@@ -47,7 +50,7 @@ begin
     end if;
 end $$;
 
--- Raises an error unless the delay and the options of a job are valid. Returns the options as we store them, without their defaults.
+-- Raises an error unless the delay and the engine's own options are valid. Returns all options, without the engine's defaults.
 create or replace function gaia.checked_options(options jsonb, delay interval) returns jsonb
 language plpgsql as $$
 begin
@@ -80,7 +83,7 @@ begin
     elsif options ? 'headers' then
         perform gaia.check_headers(options -> 'headers');
     end if;
-    return case when gaia.attached_part(options) = '{}' then options else gaia.checked_attached_options(options) end;
+    return options;
 end $$;
 
 -- Raises an error unless this is a valid backoff. `Backoff` in Swift has the same rules.

@@ -57,7 +57,13 @@ declare
 begin
     delay := coalesce(delay, '0');
     perform gaia.check_job(type, payload, key);
-    options := gaia.checked_options(jsonb_strip_nulls(coalesce(options, '{}')), delay);
+    options := jsonb_strip_nulls(coalesce(options, '{}'));
+    if delay <> '0' or gaia.has_engine_options(options) then
+        options := gaia.checked_options(options, delay);
+    end if;
+    if gaia.attached_part(options) <> '{}' then
+        options := gaia.checked_attached_options(options);
+    end if;
     if is_application then
         producer := gaia.require_job_grants(type, payload, key, options ->> 'group', options ->> 'run', options ->> 'reply_to');
         sender := 'sql ' || gaia.caller();
@@ -73,8 +79,8 @@ begin
         perform gaia.accept_repeat(existing, type, payload, options, inherits_subject, is_application);
         return 'duplicate';
     end loop;
-    -- These checks do not apply to a repeat. Raising rolls back the new job.
-    if not is_known then
+    -- These checks do not apply to a repeat. Raising rolls back the new job. The condition saves the calls for a job that passes.
+    if not is_known and (not gaia.takes(type) or octet_length(payload::text) > gaia.payload_limit()) then
         perform gaia.check_known_type(type), gaia.check_payload_size(payload);
     end if;
     return 'scheduled';
@@ -92,6 +98,8 @@ begin
     end if;
     if gaia.attached_part(job.options) <> '{}' then
         perform gaia.job_enqueued(job);
+    end if;
+    if job.options ? 'expires_at' then
         if job.not_before > now() and job.not_before >= (job.options ->> 'expires_at')::timestamptz then
             raise exception 'the job would expire during its delay; shorten the delay, or let it expire later'
                 using errcode = 'invalid_parameter_value';

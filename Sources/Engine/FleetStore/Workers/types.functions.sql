@@ -21,8 +21,12 @@ for each row execute function gaia.note_subsystems();
 create or replace function gaia.takes(the_type text) returns boolean
 language plpgsql stable as $$
 begin
-    return exists (select from gaia.job_type where name = the_type)
-        or exists (select from gaia.known_subsystem where name = split_part(the_type, '.', 1))
+    -- Most types are known. In one statement, PostgreSQL would set up the other lookups for them too.
+    perform from gaia.job_type where name = the_type;
+    if found then
+        return true;
+    end if;
+    return exists (select from gaia.known_subsystem where name = split_part(the_type, '.', 1))
         and not exists (select from gaia.job_type where split_part(name, '.', 1) = split_part(the_type, '.', 1));
 end $$;
 

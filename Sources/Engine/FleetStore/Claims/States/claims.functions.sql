@@ -9,7 +9,7 @@
 create or replace function gaia.attach_claimed(subsystems text[], keys text[], options text[], claimed text[]) returns boolean
 language plpgsql as $$
 begin
-    perform gaia.attach_options(array_agg(gaia.new_job(subsystem, key, null, null, its_options::jsonb, 'running')), '{run}')
+    perform gaia.attach_options(array_agg(gaia.new_job(subsystem, key, null, null, its_options::jsonb, 'running')), '{"run": true}')
     from (select unnest(subsystems), unnest(keys), unnest(options)) given (subsystem, key, its_options)
     -- With `is true`, PostgreSQL uses a hash table. A join could take quadratic time.
     where its_options is not null and (subsystem || '/' || key in (select unnest(claimed))) is true

@@ -1,11 +1,13 @@
 -- How a job ends when the only person that it was for is erased: see screening.functions.sql.
 
 -- Returns the errors of such a job. Its earlier errors go, because they can name the person.
+-- Few jobs need this. If PostgreSQL could inline it, it would set up the expression for each insert of a job.
 create or replace function gaia.erased_errors(the_attempt integer) returns jsonb
-language sql stable as $$
-    select jsonb_build_array(
-        gaia.new_error('cancelled', 'erased', 'the person that it was for is erased') || jsonb_build_object('attempt', the_attempt))
-$$;
+language plpgsql stable as $$
+begin
+    return jsonb_build_array(
+        gaia.new_error('cancelled', 'erased', 'the person that it was for is erased') || jsonb_build_object('attempt', the_attempt));
+end $$;
 
 -- Cancels a locked job at once, without any undo. The token rises, so a running attempt can no longer write to it. The caller must arrange
 -- that its result is published.

@@ -25,6 +25,10 @@ language sql immutable as $$
     select options - '{reply_to,correlation_id,subject,traceparent,headers,max_attempts,backoff}'::text[]
 $$;
 
+-- Whether the engine itself stores any of these options, in gaia.job or in gaia.job_deadline.
+create or replace function gaia.has_engine_options(options jsonb) returns boolean
+language sql immutable as $$ select gaia.attached_part(options) <> options or options ?| '{deadline_ms,expires_at}' $$;
+
 -- Returns the options that are in gaia.job, with a null for each that the job does not have.
 create or replace function gaia.options_in_row(job gaia.job) returns jsonb
 language sql stable as $$
@@ -54,12 +58,19 @@ begin
         from gaia.attached_options(the_subsystem, the_key) attached);
 end $$;
 
--- Gives jobs that were just inserted their rows in other tables. `names` has at least their attached options.
+-- Gives jobs that were just inserted their rows in other tables.
 -- is_noted, names_people: false if that holds for none of the jobs.
-create or replace function gaia.store_attached(jobs gaia.new_job[], names text[], is_noted boolean, names_people boolean) returns void
+create or replace function gaia.store_attached(jobs gaia.new_job[], is_noted boolean, names_people boolean) returns void
 language plpgsql as $$
+declare
+    -- Has a member for each attached option that any of the jobs has.
+    used pg_catalog.jsonb := gaia.attached_part(jobs[1].options);
 begin
-    if names && '{deadline_ms,expires_at}' then
+    if cardinality(jobs) > 1 then
+        select jsonb_object_agg(name, true) into used
+        from (select distinct jsonb_object_keys(gaia.attached_part(options)) from unnest(jobs)) given (name);
+    end if;
+    if used ?| '{deadline_ms,expires_at}' then
         insert into gaia.job_deadline (subsystem, key, deadline, expires_at, start_by)
         select subsystem, key, gaia.from_ms((options -> 'deadline_ms')::float8), expiry, expiry
         from unnest(jobs), lateral (select (options ->> 'expires_at')::timestamptz) given (expiry)
@@ -74,8 +85,8 @@ begin
     if names_people then
         perform gaia.note_new_people(jobs);
     end if;
-    if names <> '{}' then
-        perform gaia.attach_options(jobs, names);
+    if used <> '{}' then
+        perform gaia.attach_options(jobs, used);
     end if;
 end $$;
 
@@ -88,15 +99,21 @@ returns table (subsystem text, key text, not_before timestamptz, finished_at tim
 language plpgsql strict rows 10 set plan_cache_mode = force_generic_plan as $$
 #variable_conflict use_column
 declare
-    sent pg_catalog.record;
+    subjects pg_catalog.text[];
+    declared_types pg_catalog.text[];
     made pg_catalog.record;
 begin
-    select array_agg(options ->> 'subject') filter (where options ? 'subject') as subjects,
-        array_agg(type) filter (where exists (select from gaia.person_field where type = job.type offset 0)) as declared_types,
-        array(select jsonb_object_keys(gaia.attached_part((unnest(jobs)).options))) as names
-    into sent from unnest(jobs) job;
-    if sent.subjects is not null or sent.declared_types is not null then
-        jobs := gaia.screen_new_jobs(jobs, sent.subjects, sent.declared_types);
+    -- An application stores one job at a time. For one job, setting up the aggregates would cost more than the work.
+    if cardinality(jobs) = 1 then
+        subjects := case when jobs[1].options ? 'subject' then array[jobs[1].options ->> 'subject'] end;
+        select array[type] into declared_types from gaia.person_field where type = jobs[1].type;
+    else
+        select array_agg(options ->> 'subject') filter (where options ? 'subject'),
+            array_agg(type) filter (where exists (select from gaia.person_field where type = job.type offset 0))
+        into subjects, declared_types from unnest(jobs) job;
+    end if;
+    if subjects is not null or declared_types is not null then
+        jobs := gaia.screen_new_jobs(jobs, subjects, declared_types);
     end if;
     with inserted as (
         insert into gaia.job (
@@ -114,13 +131,9 @@ begin
             select from gaia.job stored where stored.subsystem = given.subsystem and stored.key = given.key for no key update))
         on conflict do nothing
         returning subsystem, key, type, not_before, finished_at, is_plain, erased
-    ), listed as (
-        insert into gaia.job_batch (is_single, created_at, hash, subsystem, type, keys)
-        select cardinality(keys) = 1, now(), gaia.key_hash(subsystem, keys[1]), subsystem, type, keys
-        from (select subsystem, type, array_agg(key) as keys from inserted group by subsystem, type) batch
     )
     select array_agg(subsystem) as subsystems, array_agg(key) as keys, array_agg(not_before) as starts, array_agg(finished_at) as ends,
-        array_agg(subsystem || '/' || key) filter (where not is_plain) as attached, bool_or(erased) as is_erased,
+        array_agg(type) as types, array_agg(subsystem || '/' || key) filter (where not is_plain) as attached, bool_or(erased) as is_erased,
         bool_or(not is_plain and exists (select from gaia.noted_key where hash = gaia.key_hash(subsystem, key) offset 0)) as is_noted
     into made from inserted;
     if made.attached is not null then
@@ -132,7 +145,21 @@ begin
                 where (subsystem || '/' || key in (select unnest(made.attached))) is true
                 order by subsystem, key, ordinality);
         end if;
-        perform gaia.store_attached(jobs, sent.names, made.is_noted, made.is_erased or sent.declared_types is not null);
+        perform gaia.store_attached(jobs, made.is_noted, made.is_erased or declared_types is not null);
     end if;
-    return query select unnest(made.subsystems), unnest(made.keys), unnest(made.starts), unnest(made.ends);
+    -- List the new jobs for retention, and return them. Here too, one job needs no aggregate.
+    if cardinality(made.keys) = 1 then
+        subsystem := made.subsystems[1];
+        key := made.keys[1];
+        not_before := made.starts[1];
+        finished_at := made.ends[1];
+        insert into gaia.job_batch (is_single, created_at, hash, subsystem, type, keys)
+        values (true, now(), gaia.key_hash(made.subsystems[1], made.keys[1]), made.subsystems[1], made.types[1], made.keys);
+        return next;
+    elsif made.keys is not null then
+        insert into gaia.job_batch (is_single, created_at, hash, subsystem, type, keys)
+        select count(*) = 1, now(), gaia.key_hash(subsystem, (array_agg(key))[1]), subsystem, type, array_agg(key)
+        from (select unnest(made.subsystems), unnest(made.types), unnest(made.keys)) stored (subsystem, type, key) group by subsystem, type;
+        return query select unnest(made.subsystems), unnest(made.keys), unnest(made.starts), unnest(made.ends);
+    end if;
 end $$;
