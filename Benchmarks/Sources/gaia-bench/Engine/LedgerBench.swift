@@ -79,7 +79,10 @@ struct LedgerBench: Benchmark {
         let count = jobs * 10
         try await inTurns(Table.allCases, rounds: rounds) { table, turn in
             let keys = "old-\(turn)"
-            try await finish(0..<count, batch: 250, in: table, keys: keys, driver)
+            switch table {
+            case .ledger: try await finish(0..<count, batch: 250, in: table, keys: keys, driver)
+            case .bare: try await driver.addOldRows(0..<count, keys: keys)
+            }
             var deleted = 0
             let time = try await driver.microseconds {
                 deleted = try await table == .bare ? driver.deleteRows(0..<count, keys: keys) : driver.deleteJobs()

@@ -38,6 +38,10 @@ final class LedgerDriver {
     private static let type = NoopParameters.type
     private static let insert = PostgresStatement(name: "bench-bare-claim", sql: FloorStatements.bare.claim)
     private static let update = PostgresStatement(name: "bench-bare-complete", sql: FloorStatements.bare.complete)
+    /// A vacuum has found the table empty, so ``update`` would join each row with each key.
+    private static let updateByKey = PostgresStatement(
+        name: "bench-bare-finish",
+        sql: "update public.floor set state = 'succeeded', finished_at = now() where key = any ($1::text[])")
     private static let delete = PostgresStatement(
         name: "bench-bare-delete",
         sql:
@@ -172,6 +176,15 @@ final class LedgerDriver {
         let names = PostgresValue.textArray(numbers.map { "\(keys)\($0)" })
         _ = try await store.pool.execute(Self.insert, [names])
         _ = try await store.pool.execute(Self.update, [names, .int64Array(numbers.map { _ in 1 })])
+    }
+
+    /// Adds finished rows for ``deleteRows(_:keys:)``.
+    func addOldRows(_ numbers: Range<Int>, keys: String) async throws {
+        for part in numbers.parts(of: 250) {
+            let names = PostgresValue.textArray(part.map { "\(keys)\($0)" })
+            _ = try await store.pool.execute(Self.insert, [names])
+            _ = try await store.pool.execute(Self.updateByKey, [names])
+        }
     }
 
     /// Deletes rows by key, in batches as large as those of retention, and vacuums the table.
