@@ -17,8 +17,9 @@ with claimer as materialized (
     where id = @worker and epoch = @epoch and state <> 'gone'
       and not exists (select from gaia.pause where scope = any (@scopes::text[]))
       and not exists (select from gaia.person_field where type = any (@scopes))
-      and not exists (
-        select from gaia.noted_key where hash = any (array(select gaia.key_hash(unnest(@subsystems::text[]), unnest(@keys::text[])))))
+      -- If no key is noted, we need not hash the keys.
+      and not (exists (select from gaia.noted_key) and exists (
+        select from gaia.noted_key where hash = any (array(select gaia.key_hash(unnest(@subsystems::text[]), unnest(@keys::text[]))))))
       and (cardinality(@subjects::text[]) = 0 or gaia.erased_among(array(select distinct unnest(@subjects))) = '{}')
       and (cardinality(@options::text[]) = 0 or gaia.can_start_new(@options))
 ), claimed as (
