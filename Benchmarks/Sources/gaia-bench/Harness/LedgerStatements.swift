@@ -144,7 +144,8 @@ extension FleetStore {
         let complete = Self.filled(
             Self.claimAndCompleteSQL.complete,
             [
-                repeated("'gaia'::text"), "$1::text[]", repeated("$2::int8"), "$3::tid[]", repeated("'null'::text"), "\(id)",
+                repeated("'gaia'::text"), "$1::text[]", repeated("$2::int8"), "$3::tid[]", repeated("'null'::text"),
+                "\(id)",
                 "\(epoch)",
             ])
         return FloorStatements(claim: claim, complete: complete)

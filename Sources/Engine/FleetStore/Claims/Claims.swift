@@ -176,7 +176,8 @@ extension FleetStore {
                 answers[position] = .claimed(
                     Ownership(
                         token: batch.token, attempt: 1, attemptsMax: attemptsMax, remaining: nil, run: job.run,
-                        wait: wait.map { .microseconds($0) }, headers: job.headers, place: job.run == nil ? place : nil))
+                        wait: wait.map { .microseconds($0) }, headers: job.headers, place: job.run == nil ? place : nil)
+                )
             }
         }
         return answers
