@@ -381,6 +381,10 @@ language sql as $$
     where fixture.selects(keys, key);
 $$;
 
+-- As if the steps of these jobs had been recorded before a step could declare an undo.
+create or replace function fixture.doubt_undos(keys text[]) returns void
+language sql as $$ update gaia.job_steps set undos_doubted = true where key = any (keys) $$;
+
 -- Every recorded step becomes a call of the job `callee`.
 create or replace function fixture.turn_steps_into_calls(callee text, new_output text, new_state text default null) returns void
 language sql as $$

@@ -93,4 +93,42 @@ struct LostStepTests {
             #expect(try await f.ledger.store.takeUncountedEnds(term: f.term, atMost: 10).isEmpty)
         }
     }
+
+    @Test("After an orderly switch, a later attempt that is cancelled ends at once")
+    func laterAttempt() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await Self.restore(f, hasUndos: true, event: "pretend_failover(true)")
+            try await f.throwError("k", "retrying", "timeout")
+            try await f.run("k", "cancelled")
+            try await f.state("k", "cancelled cancelled")
+        }
+    }
+
+    @Test("A restore does not put an attempt in doubt that has ended before it")
+    func endedBefore() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await Self.restore(f, hasUndos: true, event: "pretend_failover(true)")
+            try await f.throwError("k", "retrying", "timeout")
+            try await f.start("k")
+            try await f.throwError("k", "retrying", "timeout")
+            try await f.script("select fixture.pretend_restore()")
+            try await f.ledger.store.checkTimeline()
+            try await f.sql("select gaia.cancel('test', 'k')")
+            try await f.state("k", "cancelled cancelled")
+        }
+    }
+
+    @Test("A job whose steps were recorded before they could declare an undo is replayed when it is cancelled")
+    func undeclared() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.begin("k")
+            for name in ["charge", "mail"] { try await f.record("k", name) }
+            try await f.write("k", "sleep", "nap", "waiting")
+            try await f.end("k", "waiting")
+            try await f.sql("select fixture.doubt_undos('{k}'), gaia.cancel('test', 'k')")
+            try await f.state("k", "due to cancelled")
+            try await f.undo("k", "charge")
+            try await f.state("k", "cancelled cancelled")
+        }
+    }
 }

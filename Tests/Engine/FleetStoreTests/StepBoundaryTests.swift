@@ -290,4 +290,40 @@ struct StepBoundaryTests {
             try await f.expect("select name || ' ' || state from gaia.step", is: ["go again"])
         }
     }
+
+    @Test("The jobs downstream of a job are those that need it to succeed, directly or not")
+    func downstream() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            for key in ["up", "other"] { try await f.send(key) }
+            try await f.send("next", after: ["up"])
+            try await f.send("last", after: ["next"])
+            try await f.send("tidy", after: ["?up"])
+            try await f.send("beside", after: ["other"])
+            for (key, count) in [("up", 2), ("other", 1), ("last", 0)] {
+                try await f.answer("gaia.count_downstream('{test/\(key)}', null)", "\(count)")
+            }
+        }
+    }
+
+    @Test("A batch of jobs is screened for erased people, by the field that their type has declared")
+    func erasedInBatch() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.script("select gaia.declare_people('test.do.v1', 'to'), fixture.list_as_erased('ada')")
+            let batch = [("a", "ada"), ("b", "bob")].map { Ledger.request($0, payload: #"{"to":"\#($1)"}"#) }
+            _ = try await f.ledger.store.claim(batch, by: f.owner)
+            try await f.expect("select key from gaia.job where erased and payload = '{}'", is: ["a"])
+        }
+    }
+
+    @Test("A job in JSON can have 1 to 1,000 attempts")
+    func attemptsInJSON() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            for (attempts, isValid) in [(0, false), (1, true), (1_000, true), (1_001, false)] {
+                let job =
+                    #"{"type": "test.do.v1", "key": "k\#(attempts)", "payload": {}, "max_attempts": \#(attempts)}"#
+                let answer = try? await f.ledger.lines("select gaia.enqueue_json('\(job)')")
+                #expect(answer == (isValid ? ["scheduled"] : nil), "\(attempts)")
+            }
+        }
+    }
 }

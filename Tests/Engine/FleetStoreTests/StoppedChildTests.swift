@@ -90,4 +90,58 @@ struct StoppedChildTests {
             try await f.expect("select message from gaia.discarded_job", is: ["(erased)"])
         }
     }
+
+    @Test("A job gives up its failed child as soon as that is not locked, and then leaves the leader alone")
+    func lockedChild() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            let followWakes = "select gaia.follow_wakes(1000) from generate_series(1, 4)"
+            try await f.send("p")
+            try await f.wait("p", for: "c")
+            try await f.start("c")
+            try await f.charge("c", "charge")
+            try await f.end("c", "discarded")
+            try await f.ledger.pool.withConnection { other in
+                try await other.script("begin; select from gaia.job where key = 'c' for no key update")
+                try await f.script("select gaia.cancel('test', 'p'); \(followWakes)")
+                try await f.state("c", "discarded broken")
+                // The leader pauses if it has followed no row.
+                try await f.expect("select followed::text from gaia.follow_wakes(1000)", is: ["0"])
+                try await other.script("commit")
+            }
+            try await f.script(followWakes)
+            try await f.state("c", "due to cancelled")
+            try await f.expect("select key from gaia.wake", is: [])
+            try await f.undo("c", "charge")
+            try await f.state("p", "cancelled cancelled")
+        }
+    }
+
+    @Test("The cancel of a run stops a child itself, and does not leave that to its caller")
+    func withRun() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("p", run: "one")
+            try await f.wait("p", for: "c")
+            try await f.script("select gaia.cancel_run('one')")
+            try await f.state("c", "cancelled cancelled")
+        }
+    }
+
+    @Test("The erasure of a child's result gives no output to a call that still waits")
+    func erasedResult() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.send("done")
+            try await f.wait("done", for: "c")
+            try await f.send("waits")
+            try await f.wait("waits", for: "c")
+            try await f.ledger.pool.withConnection { other in
+                try await other.script("begin; select from gaia.job where key = 'waits' for no key update")
+                try await f.run("c", "succeeded")
+                try await f.script("select gaia.erase_copied_results('test', 'c')")
+                try await other.script("commit")
+            }
+            try await f.expect(
+                "select concat_ws(' ', key, state, output) from gaia.step order by key",
+                is: ["done succeeded null", "waits waiting"])
+        }
+    }
 }
