@@ -381,6 +381,10 @@ language sql as $$
     where fixture.selects(keys, key);
 $$;
 
+-- As if the leader's search for cycles had run out of time at this group.
+create or replace function fixture.pause_cycle_search(the_group text) returns void
+language sql as $$ select gaia.lock_backlog('test'); update gaia.backlog_clock set checked_group = the_group $$;
+
 -- As if the steps of these jobs had been recorded before a step could declare an undo.
 create or replace function fixture.doubt_undos(keys text[]) returns void
 language sql as $$ update gaia.job_steps set undos_doubted = true where key = any (keys) $$;

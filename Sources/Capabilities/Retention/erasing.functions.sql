@@ -130,6 +130,10 @@ begin
     end if;
     delete from gaia.subject_weight where subject = any (subjects) and subsystem = the_subsystem;
     update gaia.limit_wait set last_subject = '' where subsystem = the_subsystem and last_subject = any (subjects);
+    -- The search for cycles may have paused at a group that had only this person's jobs.
+    update gaia.backlog_clock set checked_group = ''
+    where subsystem = the_subsystem and checked_group <> '' and not exists (
+        select from gaia.backlog where subsystem = the_subsystem and group_name = checked_group and state in ('new', 'behind'));
     delete from gaia.limit_bucket where name = any (names);
     delete from gaia.limit_rule where name = any (names);
     delete from gaia.limit_closed where name = any (names);

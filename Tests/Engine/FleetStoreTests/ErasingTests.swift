@@ -115,6 +115,22 @@ struct ErasingTests {
         }
     }
 
+    @Test("The search for cycles forgets the group of an erased person, and no other", arguments: ["zoe", "ben"])
+    func groupOfSearch(group: String) async throws {
+        try await Ledger.with { ledger in
+            try await ledger.store.setMode(.fair, of: "test")
+            try await ledger.pool.script(
+                """
+                select gaia.enqueue('test.do.v1', '{}', md5(name), subject => name, group_name => name)
+                from unnest(array['zoe', 'ben']) name;
+                select fixture.pause_cycle_search('\(group)')
+                """)
+            #expect(try await Self.erase("zoe", ledger) == 1)
+            let kept = try await ledger.lines("select checked_group from gaia.backlog_clock")
+            #expect(kept == [group == "zoe" ? "" : group])
+        }
+    }
+
     @Test("A schedule for an erased person is refused, and a shared one loses that person")
     func schedules() async throws {
         try await Ledger.with { ledger in

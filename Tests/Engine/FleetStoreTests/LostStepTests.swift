@@ -100,6 +100,7 @@ struct LostStepTests {
             try await Self.restore(f, hasUndos: true, event: "pretend_failover(true)")
             try await f.throwError("k", "retrying", "timeout")
             try await f.run("k", "cancelled")
+            try await f.answer("select deferred_token from fixture.job where key = 'k'", "null")
             try await f.state("k", "cancelled cancelled")
         }
     }
