@@ -158,6 +158,17 @@ struct StepBoundaryTests {
         }
     }
 
+    @Test("A claim that is taken back does not bring back an expiry that a retry has removed")
+    func unclaimAfterRetry() async throws {
+        try await Family.with { (f: Family) async throws -> Void in
+            try await f.script(#"select gaia.enqueue('test.do.v1', '{"n":1}', 'k', expires_at => now() + '1 hour')"#)
+            try await f.sql("select gaia.cancel('test', 'k'); select gaia.retry('test', 'k')")
+            try await f.start("k")
+            try await f.answer("select count(*) from gaia.job, gaia.unclaim_jobs('{test}', '{k}', array[token])", "1")
+            try await f.answer("select expires_at from fixture.job", "null")
+        }
+    }
+
     @Test("The cancel of a run counts only its own jobs")
     func countsOfCancel() async throws {
         try await Family.with { (f: Family) async throws -> Void in
